@@ -59,7 +59,7 @@ pub use incidents::has_mixed_suspensions;
 pub(crate) use incidents::{confirmed_incidents, implied_incidents, incidents, open_incidents, suspensions};
 pub(crate) use issuers::unrecorded_distrusted;
 pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers};
-pub(crate) use issuers::{further_certs, issuer_certs, signed_until};
+pub(crate) use issuers::{further_certs, issuer_certs, lost_without_manager, signed_until};
 pub use list::{
     CertFilter, CertOrder, NodeFilter, active_nodes, after_audit_record, audit, audit_end, audit_hash,
     before_last, certs, certs_by_serial, certs_like, due, find_node, nodes, tokens,

@@ -135,7 +135,7 @@ impl Confirmation {
 
     /// Sets the blocks again that were ended during the intrusion into a manager, which can write in any name.
     pub(super) fn undo_ends_of_blocks(&self, change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-        let of_managers = self.incidents.iter().flatten().filter(|one| one.name.starts_with("manager/"));
+        let of_managers = self.incidents.iter().flatten().filter(|one| one.is_of_manager());
         let Some(report) = of_managers.map(|one| one.audit).max() else { return Ok(()) };
         let mut ended = Vec::new();
         read::each_change(change_set.view, |record| {

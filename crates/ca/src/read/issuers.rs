@@ -185,6 +185,35 @@ pub(crate) fn unrecorded_distrusted(view: &dyn View, now: UnixTime) -> Result<Ve
     Ok(issuers)
 }
 
+/// Returns the issuers that workers have returned in their journals. Each pair has the key of the manager's oldest issuer,
+/// and then the issuer's own.
+fn returned_issuers(view: &dyn View) -> Result<Vec<(Sha256, Sha256)>, StoreError> {
+    let mut lost = Vec::new();
+    walk_meta(view, META_LOST_ISSUER, &[], |(row, _)| {
+        let owner = row[META_LOST_ISSUER.len()..].first_chunk().copied().map(Sha256::from_bytes);
+        lost.extend(owner.zip(row.last_chunk().copied().map(Sha256::from_bytes)));
+        Ok(true)
+    })?;
+    Ok(lost)
+}
+
+/// Returns the valid issuers from a lost time that may be a stolen manager's: no trusted issuer on record names their manager.
+pub(crate) fn lost_without_manager(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerRef>, StoreError> {
+    let on_record = all_issuers(view, now)?;
+    let mut found = Vec::new();
+    for (oldest, key_hash) in returned_issuers(view)? {
+        let accounts_for_it = |one: &IssuerView| {
+            one.key_hash == key_hash
+                || (one.key_hash == oldest && one.state.is_trusted() && one.manager.is_some())
+        };
+        if !on_record.iter().any(accounts_for_it) {
+            let not_after = issuer_certs(view, &key_hash, now)?.iter().map(|cert| cert.not_after).max();
+            found.extend(not_after.map(|not_after| IssuerRef { key_hash, not_after }));
+        }
+    }
+    Ok(found)
+}
+
 /// Returns the issuers that are not among those `on_record`, and whose manager has a distrusted one. Nodes know none
 /// for services, but a thief has all keys of a manager.
 pub(super) fn lost_with_distrusted(
@@ -192,12 +221,7 @@ pub(super) fn lost_with_distrusted(
     on_record: &[IssuerView],
     now: UnixTime,
 ) -> Result<BTreeSet<Sha256>, StoreError> {
-    let mut lost = Vec::new();
-    walk_meta(view, META_LOST_ISSUER, &[], |(row, _)| {
-        let owner = row[META_LOST_ISSUER.len()..].first_chunk().copied().map(Sha256::from_bytes);
-        lost.extend(owner.zip(row.last_chunk().copied().map(Sha256::from_bytes)));
-        Ok(true)
-    })?;
+    let mut lost = returned_issuers(view)?;
     let recorded = on_record.iter().filter(|one| one.state == IssuerState::Distrusted);
     let mut keys =
         BTreeSet::from_iter(recorded.flat_map(|one| [one.key_hash, one.owner.unwrap_or(one.key_hash)]));

@@ -76,6 +76,13 @@ pub struct Incident {
     pub audit: u64,
 }
 
+impl Incident {
+    /// Returns true if a manager was reported.
+    pub(crate) fn is_of_manager(&self) -> bool {
+        self.name.starts_with("manager/")
+    }
+}
+
 impl fmt::Display for Incident {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "incident {} ({})", self.number, self.name)

@@ -43,6 +43,7 @@ pub(super) fn manager(
         Some(begun) => begun,
         None => manager::contain_compromise(change_set, node, by)?,
     };
+    super::kept::distrust_lost(change_set)?;
     // The block's entry in the journal repeats the report after another restore.
     if record.is_none()
         && let Some(block) = withdrawal_rows::block_for_id(change_set, node, Reason::KeyCompromise)?

@@ -93,6 +93,13 @@ pub(super) fn distrust(change_set: &mut ChangeSet<'_>, distrusted: &[IssuerRef])
     Ok(!unrecorded.is_empty())
 }
 
+/// Distrusts the issuers from a lost time that may be a stolen manager's. Nodes accept them until they expire.
+/// Returns true if one was not distrusted yet.
+pub(super) fn distrust_lost(change_set: &mut ChangeSet<'_>) -> Result<bool, Abort> {
+    let lost = read::lost_without_manager(&change_set.after(), change_set.at)?;
+    Ok(!lost.is_empty() && distrust(change_set, &lost)?)
+}
+
 /// Records the lost ones of `revocations`. `by` is the admin who has confirmed them; `None` if they are from the journal.
 pub(super) fn revoke(
     change_set: &mut ChangeSet<'_>,

@@ -42,7 +42,7 @@ pub(super) fn withdrawal(
         .into_iter()
         .filter(|restore| restore.generation > entry.epoch.generation);
     let lost_at = later.next().map_or(entry.at, |restore| restore.at);
-    let (mut needs_admin, mut is_routine) = (false, false);
+    let (mut needs_admin, mut is_routine, mut has_distrusted) = (false, false, false);
     match &entry.withdrawal {
         Withdrawal::Block { block: None, .. }
         | Withdrawal::Id { is_lost: false, .. }
@@ -104,6 +104,9 @@ pub(super) fn withdrawal(
         Withdrawal::Signed { issuer, owner, certs } => {
             withdraw::recover_issuer_certs(change_set, issuer, owner, certs)?;
             is_routine = true;
+            if read::incidents(view)?.iter().any(|one| one.is_of_manager() && one.at >= lost_at) {
+                has_distrusted = kept::distrust_lost(change_set)?;
+            }
         }
         Withdrawal::RootEnded { root, .. } => match read::root_rotation(view)? {
             Some(rotation) if rotation.replaced == Some(*root) => {
@@ -137,8 +140,11 @@ pub(super) fn withdrawal(
     let returned_by = (needs_admin || !is_routine && !change_set.rows().is_empty()).then(|| reporter.clone());
     checklist::withdrawal_returned(change_set, &entry.withdrawal, lost_at)?;
     // Another restore would lose the audit log from which an incident's withdrawals follow.
-    let mut anew =
-        if change_set.incident.is_some() { journal::withdrawals(change_set, &mut head)? } else { Vec::new() };
+    let mut anew = if change_set.incident.is_some() || has_distrusted {
+        journal::withdrawals(change_set, &mut head)?
+    } else {
+        Vec::new()
+    };
     // A later entry of the lost generation can cancel only the returned one.
     anew.retain(|own| {
         own.withdrawal.subject() != entry.withdrawal.subject()

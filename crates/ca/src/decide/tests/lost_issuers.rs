@@ -144,22 +144,32 @@ fn i10_the_thief_of_a_lost_manager_derives_no_secret_and_keeps_no_account() {
 }
 
 #[test]
-fn i10_the_report_of_a_manager_on_no_record_outlasts_another_restore() {
-    let mut world = world();
-    let (backup, _) = joined_after_backup(&mut world);
+fn i10_the_report_of_a_manager_on_no_record_ends_its_issuers_and_outlasts_another_restore() {
     let report = |world: &mut World, id| {
         let cert = read::node(&world.store, &operator()).unwrap().unwrap().newest;
         let (node, salt) = (manager(id), Sha256::of(b"new"));
         world.apply(&LifeCycleCommand::ReportCompromise { node, salt, cert, by: operator() }.into())
     };
-    let salts = |world: &World| read::cluster(&world.store).unwrap().unwrap().salts().len();
-    assert!(matches!(report(&mut world, "m9"), Err(crate::Refusal::UnknownNode { .. })));
-    lose(&mut world, &backup);
-    approve(&mut world);
-    report(&mut world, "m2").unwrap();
-    assert!(salts(&world) == 1 && is_open(&world, &Task::JudgeRoot));
-    let kept = lose(&mut world, &backup);
-    assert_eq!(salts(&world), 0);
-    give_back(&mut world, &kept);
-    assert!(salts(&world) == 1 && is_open(&world, &Task::JudgeRoot));
+    for is_worker_late in [false, true] {
+        let mut world = world();
+        let (backup, issuers) = joined_after_backup(&mut world);
+        let is_contained = |world: &World| {
+            let bundle = read::bundle(&world.store).unwrap().unwrap();
+            bundle.has_distrusted(&issuers[0].key_hash())
+                && listed(world) == serials(&issuers)
+                && !read::cluster(&world.store).unwrap().unwrap().salts().is_empty()
+                && is_open(world, &Task::JudgeRoot)
+        };
+        assert!(matches!(report(&mut world, "m9"), Err(crate::Refusal::UnknownNode { .. })));
+        let first = lose(&mut world, &backup);
+        give_back(&mut world, if is_worker_late { &[] } else { &first });
+        approve(&mut world);
+        report(&mut world, "m2").unwrap();
+        give_back(&mut world, &first);
+        assert!(is_contained(&world));
+        let second = lose(&mut world, &backup);
+        assert!(!is_contained(&world));
+        give_back(&mut world, &second);
+        assert!(is_contained(&world));
+    }
 }

@@ -143,7 +143,7 @@ fn confirm(terminal: Terminal, remove: &Remove) -> Result<(), Diagnostic> {
 fn unrecorded_text(reply: &v1::RemoveManagerReply) -> String {
     format!(
         "reported  {}   revision {}: it is on no record\n\
-         issuers   all from the lost time that nodes have reported are distrusted. When more nodes are back, repeat this",
+         issuers   those of all managers on no record are distrusted, as soon as a worker has reported them",
         format::short_node(&reply.node),
         reply.epoch.unwrap_or_default().revision
     )
