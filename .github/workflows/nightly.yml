@@ -29,7 +29,7 @@ jobs:
         with: {fetch-depth: 0}
       - if: matrix.run == 'portability'
         run: rustup target add aarch64-unknown-linux-gnu aarch64-apple-darwin
-      - if: matrix.run == 'kubernetes'
+      - if: matrix.run == 'kubernetes' || matrix.run == 'acme'
         run: conda install --yes --override-channels --channel conda-forge micromamba && echo "$CONDA/bin" >>"$GITHUB_PATH"
       - run: |
           git config --global --add safe.directory "$PWD"
@@ -40,7 +40,7 @@ jobs:
         with:
           name: nightly-${{ matrix.run }}
           path: target/nightly/*.log
-  # The job `run` builds the packages for x86-64. This job has not run yet.
+  # The job `run` builds the packages for x86-64.
   release-arm64:
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 90
