@@ -56,7 +56,7 @@ pub use read::journal;
 pub use read::{
     AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit, active_of_role,
     all_issuers, compromise, grant_to_admit, handed_over_to, holders, holders_except_nodes,
-    live_service_certs, node_holder, open_tokens, permits, terms, workload_rules,
+    live_service_certs, node_holder, open_tokens, permits, terms, unrecorded_distrusted, workload_rules,
 };
 pub use read::{
     CertFilter, CertOrder, Cursor, Deltas, ListingCa, NodeFilter, Page, RestoredCopy, Successor,

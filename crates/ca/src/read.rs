@@ -57,8 +57,7 @@ pub use dependents::{dependents_end, has_lost_right, workload_rules};
 pub use holder::{Successor, successor};
 pub use incidents::has_mixed_suspensions;
 pub(crate) use incidents::{confirmed_incidents, implied_incidents, incidents, open_incidents, suspensions};
-pub(crate) use issuers::unrecorded_distrusted;
-pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers};
+pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, unrecorded_distrusted};
 pub(crate) use issuers::{further_certs, issuer_certs, lost_without_manager, signed_until};
 pub use list::{
     CertFilter, CertOrder, NodeFilter, active_nodes, after_audit_record, audit, audit_end, audit_hash,

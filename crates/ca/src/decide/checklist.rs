@@ -167,6 +167,11 @@ pub(super) fn theft_before_restore(
     open(change_set, &cause, tasks)
 }
 
+/// Opens the task for the tokens that a theft before the restore has closed.
+pub(super) fn tokens_closed(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    open(change_set, &Cause::Restore, [Task::Tokens])
+}
+
 /// Returns the tasks that each stolen manager leaves. `had_root`: it was there while a trusted root was.
 fn after_theft_of_keys(change_set: &ChangeSet<'_>, had_root: bool) -> Result<Vec<Task>, Abort> {
     let view = change_set.view;

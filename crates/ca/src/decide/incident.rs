@@ -20,7 +20,7 @@ pub(super) fn open(change_set: &mut ChangeSet<'_>, node: &SpiffeId) -> Result<()
 
 /// Makes the theft of a manager before the restore at `at` the incident of this command. That manager may be on no record.
 pub(super) fn open_for_restore(change_set: &mut ChangeSet<'_>, at: UnixTime) -> Result<(), Abort> {
-    open_named(change_set, "restore".to_owned(), Some(at))
+    open_named(change_set, "lost-manager".to_owned(), Some(at))
 }
 
 /// Opens an incident, or continues one with this name from `continues_since` or later.

@@ -326,7 +326,7 @@ impl List<'_> {
                 "certus cluster bundle --output ca.crt --force",
             ),
             Task::RootFiles if cause.is_planned() => step(
-                "give the current roots to the other programs whose file no worker keeps. They need a new root before the former one expires",
+                "give the current roots to the other programs whose file no worker keeps. After a planned rotation, they have time until the former root expires",
                 "certus cluster bundle --output ca.crt --force",
             ),
             Task::RootFiles => step(
@@ -364,7 +364,7 @@ impl List<'_> {
                 "",
             ),
             Task::Tokens => step(
-                "all tokens were closed. Create those again that you still need: certus token create",
+                "tokens were closed. Create those again that you still need: certus token create",
                 "",
             ),
             Task::Webhook => step(

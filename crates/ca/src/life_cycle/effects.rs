@@ -439,11 +439,15 @@ impl Comparison<'_> {
             self.report.add(Subject::Issuer, outcome, name, issuer.added_at);
             match issuer.state {
                 IssuerState::Retiring { until } => self.report.extend_until(Subject::Issuer, outcome, until),
-                _ => verifiers.extend(self.after_distrust(issuer)?),
+                _ => verifiers.extend(self.after_distrust(Some(issuer))?),
             }
         }
         for unknown in self.written::<certus_pki::IssuerRef>(Table::Meta, META_UNRECORDED_DISTRUSTED)? {
             self.report.add(Subject::Issuer, Outcome::Distrusted, unknown.key_hash.short(), self.now);
+            // A root lists only the certificates that a worker's journal has returned.
+            if !read::issuer_certs(self.after, &unknown.key_hash, self.now)?.is_empty() {
+                verifiers.extend(self.after_distrust(None)?);
+            }
         }
         let ends_adopted = self.adopted_ca(suspects)?;
         for revocation in self.written::<Revocation>(Table::Revoked, &[])? {
@@ -475,12 +479,12 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Returns the outcomes of distrusting `issuer`. A root lists a distrusted issuer only if the managers
-    /// have its key.
-    fn after_distrust(&self, issuer: &read::IssuerView) -> Result<Vec<Outcome>, StoreError> {
+    /// Returns the outcomes of distrusting `issuer`, or one that is on no record. A root lists a distrusted issuer
+    /// only if the managers have its key.
+    fn after_distrust(&self, issuer: Option<&read::IssuerView>) -> Result<Vec<Outcome>, StoreError> {
         let is_offline = read::signing_root(self.after)?.is_some_and(|root| root.is_offline());
         let mut outcomes = vec![if is_offline { Outcome::RootOffline } else { Outcome::Distrusted }];
-        if read::has_unlisted_chain(self.after, issuer)? {
+        if issuer.map_or(Ok(false), |issuer| read::has_unlisted_chain(self.after, issuer))? {
             outcomes.push(Outcome::NeedsNewRoot);
         }
         if !read::former_roots(self.after, self.now)?.is_empty() {

@@ -175,7 +175,7 @@ pub(crate) fn issuer_certs(
 
 /// Returns the distrusted issuers that have not expired, and of which only nodes knew the key after a
 /// restore.
-pub(crate) fn unrecorded_distrusted(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerRef>, StoreError> {
+pub fn unrecorded_distrusted(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerRef>, StoreError> {
     let mut issuers = Vec::new();
     walk_meta(view, META_UNRECORDED_DISTRUSTED, &[], |(_, value)| {
         let issuer: IssuerRef = decode(Table::Meta, &value)?;

@@ -206,7 +206,7 @@ impl RestorePlan {
         if self.revocations.contains_key(&id) {
             return Some("nodes report that it was revoked".to_owned());
         }
-        if self.distrusted.keys().any(|issuer| issuer.key_hash == id.issuer) {
+        if has_ended_issuer(cert) || self.distrusted.keys().any(|issuer| issuer.key_hash == id.issuer) {
             return Some("its issuer is distrusted: create a token for the node".to_owned());
         }
         let refused = cert.refused.as_ref()?;
@@ -223,6 +223,11 @@ impl RestorePlan {
         };
         Some(format!("{}{other}; to end this certificate: certus cert revoke {}", refused.message, id.serial))
     }
+}
+
+/// Returns true if nodes refuse the certificate's issuer. An admin can neither record nor revoke it.
+pub fn has_ended_issuer(cert: &v1::UnrecordedCert) -> bool {
+    cert.refused.as_ref().is_some_and(|why| why.code == u32::from(error_code::ISSUER_NOT_ACTIVE.number()))
 }
 
 /// Returns the identity in a certificate, if it is that of an operator.

@@ -32,7 +32,12 @@ pub(super) fn here(context: &ManagerContext) -> Result<v1::Restored, Diagnostic>
         let more = seen.len() > LISTED_MAX;
         let mut certs = Vec::new();
         for seen in seen.into_iter().take(LISTED_MAX) {
-            let refused = certus_ca::check_chain(view, now, &seen.chain)?.err();
+            let issuer = &seen.cert.cert.issuer;
+            // Its chain may lead to a root that was replaced since.
+            let refused = match context.publisher.current().bundle().has_distrusted(issuer) {
+                true => Some(Refusal::IssuerNotActive { actual: issuer.short() }),
+                false => certus_ca::check_chain(view, now, &seen.chain)?.err(),
+            };
             certs.push(v1::UnrecordedCert {
                 refused: refused.map(|refusal| explanation_to_wire(&refusal.explain())),
                 is_issuer_unknown: certus_ca::issuer(view, &seen.cert.cert.issuer)?.is_none(),

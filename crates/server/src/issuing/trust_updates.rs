@@ -6,7 +6,7 @@ use std::time::Duration;
 use certus_ca::Deltas;
 use certus_client::files::IdentityDir;
 use certus_pki::diagnostic::Explain;
-use certus_pki::{Change, Directive, SpiffeId};
+use certus_pki::{Change, Delta, Directive, SpiffeId};
 use certus_runtime::blocking;
 use certus_runtime::metrics::Metrics;
 use certus_tls::Publisher;
@@ -86,7 +86,8 @@ impl TrustUpdates {
                     continue;
                 }
             };
-            for delta in changed {
+            for mut delta in changed {
+                self.add_unrecorded_issuers(&mut delta)?;
                 self.presence.committed(delta.epoch);
                 if delta.changes.iter().any(|change| self.requests_renewal(change)) {
                     self.renewal_requested.notify_one();
@@ -104,6 +105,18 @@ impl TrustUpdates {
                 self.removed.cancel();
             }
         }
+    }
+
+    /// Adds each issuer that `delta` removes and that is on no record, before its removal. A bundle marks only its own
+    /// issuers as distrusted, and a manager takes calls below any issuer without that mark.
+    fn add_unrecorded_issuers(&self, delta: &mut Delta) -> Result<(), MaintenanceError> {
+        if delta.changes.iter().any(|change| matches!(change, Change::IssuerRemoved(_))) {
+            let ended = self.state.read(|view| certus_ca::unrecorded_distrusted(view, self.state.now()));
+            let mut ended = ended.map_err(MaintenanceError::State)?;
+            ended.retain(|issuer| delta.changes.contains(&Change::IssuerRemoved(issuer.key_hash)));
+            delta.changes.splice(..0, ended.into_iter().map(Change::IssuerAdded));
+        }
+        Ok(())
     }
 
     /// Returns the chain that a node stores with a certificate of this manager. It leads to the former roots, which a restore

@@ -7,7 +7,7 @@ use certus_pki::{
 };
 
 use crate::command::UnrecordedCert;
-use crate::decide::{ChangeSet, admit, block, genesis, incident, journal, restore, withdraw};
+use crate::decide::{ChangeSet, admit, block, checklist, genesis, incident, journal, restore, withdraw};
 use crate::plan::{self, Abort, VerifiedUnrecorded, require_grant};
 use crate::read::{self, AnyToken};
 use crate::record::{
@@ -323,7 +323,9 @@ pub(super) fn revoke_chain(
 /// the salts so far: the key of the OCSP responder, and that of each ACME token. So an account since the restore may be his.
 pub(super) fn replace_secrets(change_set: &mut ChangeSet<'_>, salt: Sha256) -> Result<(), Abort> {
     if let Some(restore) = read::journal::last_restore(change_set.view)? {
-        withdraw::tokens(change_set, |token| matches!(token, AnyToken::Service(_)))?;
+        if withdraw::tokens(change_set, |token| matches!(token, AnyToken::Service(_)))? > 0 {
+            checklist::tokens_closed(change_set)?;
+        }
         let is_new = |account: &ServiceAccount| account.created_at >= restore.at;
         if read::accounts(change_set.view)?.iter().any(is_new) {
             incident::open_for_restore(change_set, restore.at)?;

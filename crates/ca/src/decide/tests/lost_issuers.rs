@@ -134,7 +134,9 @@ fn i10_the_thief_of_a_lost_manager_derives_no_secret_and_keeps_no_account() {
         }
         assert!(salts(&world) > 0 && !works(&world, later));
         assert_eq!(works(&world, earlier), !was_reported);
-        assert!(read::open_tokens(&world.store, world.now).unwrap().is_empty());
+        assert!(
+            read::open_tokens(&world.store, world.now).unwrap().is_empty() && is_open(&world, &Task::Tokens)
+        );
         run(
             &mut world,
             LifeCycleCommand::Confirm { account: Some(later), unchanged_since: None, by: operator() },

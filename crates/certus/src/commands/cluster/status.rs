@@ -247,7 +247,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     line(
         "nodes",
         format!(
-            "{} with operators, {} connected, certificates of {lifetime}",
+            "{} including operators, {} connected, certificates of {lifetime}",
             status.nodes,
             status.connected_count.max(status.connected.len() as u64)
         ),

@@ -143,7 +143,8 @@ fn confirm(terminal: Terminal, remove: &Remove) -> Result<(), Diagnostic> {
 fn unrecorded_text(reply: &v1::RemoveManagerReply) -> String {
     format!(
         "reported  {}   revision {}: it is on no record\n\
-         issuers   those of all managers on no record are distrusted, as soon as a worker has reported them",
+         issuers   those of all managers on no record are distrusted, as soon as a worker has reported them\n\
+         nodes     those with an unrecorded certificate from these need a new token: certus approve --restored --dry-run lists them",
         format::short_node(&reply.node),
         reply.epoch.unwrap_or_default().revision
     )

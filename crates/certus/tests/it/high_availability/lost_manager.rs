@@ -19,6 +19,12 @@ fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
     let before = issuers();
     group.join("m2");
     until("the worker accepts the issuer of m2", || issuers() > before, || worker.log());
+    group.world.token("late.token", &["--id", "late"]);
+    let late = ["worker", "start", "--id", "late", "--data-dir", "late"];
+    let at_m2 = ["--manager", &group.place("m2").address, "--token-file", "late.token"];
+    let joined = group.world.daemon(&[&late[..], &at_m2].concat());
+    joined.ready(&group.world.path("late"));
+    assert_eq!(joined.end(), 0);
 
     for id in ["m1", "m2"] {
         group.kill(id);
@@ -40,6 +46,11 @@ fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
     let is_distrusted = || files.load().unwrap().unwrap().bundle.distrusted().len() > 0;
     until("the worker distrusts that issuer", is_distrusted, || worker.log());
     group.world.run(&unrecorded).ok();
+    // The manager has never accepted that issuer, and must know it as distrusted all the same.
+    let returned = group.world.daemon(&[&late[..], &["--manager", &group.addresses()]].concat());
+    returned.wait_for_log("CT-1106");
+    let steps = group.world.run(&["cluster", "status"]).stdout;
+    assert!(!steps.contains(". approve:"), "{steps}");
 
     // The theft of its successor is another one.
     group.join_at("m2", &format!("127.0.0.1:{}", port()), &group.addresses(), &["--replace"]);

@@ -81,7 +81,9 @@ impl Cluster {
         let node = SpiffeId { id, ..self.context.identity.clone() };
         let record = self.context.state.read(|view| certus_ca::node(view, &node));
         let (message, hint) = if record.map_err(|error| refuse(&error))?.is_some() {
-            (format!("{} is on record", node.id), "repeat the command without --unrecorded")
+            let hint = "without --unrecorded, the command removes that manager. If a lost one had the same id, report it \
+                        under an unused id, such as `lost`";
+            (format!("a manager {} is on record", node.id), hint)
         } else if !self.was_restored()? {
             (
                 "no restore or recovery has lost a manager".to_owned(),
