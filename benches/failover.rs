@@ -69,7 +69,8 @@ async fn trial(event: Event) -> Result<(f64, f64), Failure> {
         Event::Kill => leader.process = None,
         Event::Stop => leader.process.as_mut().ok_or("the leader does not run")?.terminate(),
         Event::Remove => {
-            let request = v1::RemoveManagerRequest { name: leader.name.clone(), compromised: false };
+            let request =
+                v1::RemoveManagerRequest { name: leader.name.clone(), compromised: false, unrecorded: false };
             ClusterClient::new(channel).remove_manager(request).await?;
         }
     }
