@@ -58,7 +58,9 @@ pub use holder::{Successor, successor};
 pub use incidents::has_mixed_suspensions;
 pub(crate) use incidents::{confirmed_incidents, implied_incidents, incidents, open_incidents, suspensions};
 pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, unrecorded_distrusted};
-pub(crate) use issuers::{further_certs, issuer_certs, lost_without_manager, signed_until};
+pub(crate) use issuers::{
+    further_certs, issuer_certs, lost_with_distrusted, lost_without_manager, signed_until,
+};
 pub use list::{
     CertFilter, CertOrder, NodeFilter, active_nodes, after_audit_record, audit, audit_end, audit_hash,
     before_last, certs, certs_by_serial, certs_like, due, find_node, nodes, tokens,

@@ -55,7 +55,10 @@ impl ManagerClient {
     pub async fn of(home: &Home, addresses: &[String]) -> CallResult<ManagerClient> {
         let stored = home.require_identity()?;
         // A login by a rule renews only with a token, which this client does not have.
-        let due = is_renewal_due(&stored.leaf) && home.rule_login(&stored.identity).is_none();
+        let own = stored.leaf.authority_key_id.as_deref();
+        let is_distrusted = stored.bundle.distrusted().any(|issuer| Some(issuer.key_hash.key_id()) == own);
+        let due =
+            (is_distrusted || is_renewal_due(&stored.leaf)) && home.rule_login(&stored.identity).is_none();
         let ends = stored.leaf.not_after.relative_to(system_clock()());
         let managers = ManagerClient::under(home, addresses, stored)?;
         if !due {

@@ -216,7 +216,7 @@ pub(crate) fn lost_without_manager(view: &dyn View, now: UnixTime) -> Result<Vec
 
 /// Returns the issuers that are not among those `on_record`, and whose manager has a distrusted one. Nodes know none
 /// for services, but a thief has all keys of a manager.
-pub(super) fn lost_with_distrusted(
+pub(crate) fn lost_with_distrusted(
     view: &dyn View,
     on_record: &[IssuerView],
     now: UnixTime,

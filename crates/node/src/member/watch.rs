@@ -343,7 +343,12 @@ async fn watch_once(
                             return StreamEnd::TaskEnded;
                         }
                     }
-                    Err(error) => return StreamEnd::Failed(error),
+                    Err(error) => {
+                        // A worker that is refused after a restore gets the bundle first, and still has to return its journal.
+                        let refusals = [error_code::UNKNOWN_NODE, error_code::ISSUER_NOT_ACTIVE];
+                        attempts.received &= !refusals.contains(&error.explain().code);
+                        return StreamEnd::Failed(error);
+                    }
                 }
             }
             outcome = enforced.changed() => {

@@ -25,6 +25,7 @@ use self::caller_rights::decide;
 use self::unconfirmed::Access;
 use super::Caller;
 use super::authorise::{self, IfOutdated};
+use super::node::refused::RefusedWatch;
 use crate::context::ManagerContext;
 use crate::state::replicated_state::StateError;
 use crate::state::{hurry, requester};
@@ -94,16 +95,21 @@ where
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
         Box::pin(hurry::serve(is_hurried, async move {
-            let answer = async {
-                accepted(&context, &call, caller.as_ref());
-                requester::serve(requester, inner.call(request)).await
-            };
-            let (answered, is_outdated) =
+            let mut request = Some(request);
+            let (answered, is_outdated) = {
+                let answer = async {
+                    accepted(&context, &call, caller.as_ref());
+                    match request.take() {
+                        Some(request) => requester::serve(requester, inner.call(request)).await,
+                        None => Ok(Status::internal("the call was answered before").into_http()),
+                    }
+                };
                 match (caller.as_ref().filter(|caller| caller.peer.is_some()), first) {
                     (Some(caller), first) => decide_again(&context, &call, caller, first, answer).await,
                     (None, Ok(())) => (Ok(answer.await), false),
                     (None, Err(refusal)) => (Err(refusal), false),
-                };
+                }
+            };
             let mut answer = match answered {
                 Ok(answer) => answer?,
                 Err(refusal) => {
@@ -118,7 +124,15 @@ where
                         let from = from.map(tracing::field::display);
                         info!(%call, from, peer, %refusal, "call refused");
                     }
-                    to_status(&refusal).into_http()
+                    let role = caller.as_ref().and_then(Caller::node).map(|(node, _)| node.role);
+                    match role.and_then(|role| RefusedWatch::of(&context, &call, role, &refusal)).zip(request)
+                    {
+                        Some((refused, mut request)) => {
+                            request.extensions_mut().insert(refused);
+                            inner.call(request).await?
+                        }
+                        None => to_status(&refusal).into_http(),
+                    }
                 }
             };
             // Nodes change their manager when it ends their watch.

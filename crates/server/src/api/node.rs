@@ -1,6 +1,7 @@
 //! The `Node` service: renewal, certificates for other programs, and the watch for changes.
 
 pub(super) mod journal;
+pub(super) mod refused;
 mod watcher;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use tracing::{debug, info, warn};
 
+use self::refused::RefusedWatch;
 use self::watcher::{Watcher, lost_contact, removed_manager};
 use super::{Caller, caller_of, identity_of, peer_of, programs, refuse};
 use crate::admit::{Application, admit, optional_id};
@@ -128,11 +130,15 @@ impl v1::node_server::Node for Node {
         if let Some(since) = self.context.contact.lost_since() {
             return Err(refuse(&lost_contact(since)));
         }
+        let refused = request.extensions().get::<RefusedWatch>().cloned();
         let mut reports = request.into_inner();
         let first = tokio::time::timeout(FIRST_REPORT, reports.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no first report"))??;
         let first =
             first.ok_or_else(|| Status::invalid_argument("the stream ended before its first report"))?;
+        if let Some(refused) = refused {
+            return refused.answer(&self.context, &first).await.map(Response::new);
+        }
         let node_epoch = certus_wire::epoch(first.enforced.as_ref());
 
         let context = self.context.clone();

@@ -49,6 +49,14 @@ pub(super) fn confirm(
         && let Some(restore) = read::journal::last_restore(change_set.view)?
     {
         if let Some(salt) = salt {
+            let (after, at) = (change_set.after(), change_set.at);
+            let of_same_manager = read::lost_with_distrusted(&after, &read::all_issuers(&after, at)?, at)?;
+            let mut others = read::lost_without_manager(&after, at)?;
+            others.retain(|other| {
+                of_same_manager.contains(&other.key_hash)
+                    && distrusted.iter().all(|named| named.key_hash != other.key_hash)
+            });
+            distrust(change_set, &others)?;
             super::restored::replace_secrets(change_set, salt)?;
         }
         checklist::theft_before_restore(change_set, Cause::Restore, restore.at, false)?;

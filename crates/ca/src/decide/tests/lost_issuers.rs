@@ -131,6 +131,7 @@ fn i10_the_thief_of_a_lost_manager_derives_no_secret_and_keeps_no_account() {
             // A repeated report is no new theft.
             distrust(&mut world, &issuers[0]);
             assert_eq!(salts(&world), 1);
+            assert!(read::bundle(&world.store).unwrap().unwrap().has_distrusted(&issuers[1].key_hash()));
         }
         assert!(salts(&world) > 0 && !works(&world, later));
         assert_eq!(works(&world, earlier), !was_reported);

@@ -234,8 +234,8 @@ fn plan_lines(plan: &RestorePlan) -> Vec<String> {
     for issuer in plan.accepted.keys() {
         let digits = issuer.key_hash.to_string();
         lines.push(format!(
-                "accepted  issuer {} is newer than the backup: nodes accept it, and programs that read lists refuse it. If its manager was stolen: certus approve --restored \
-                 --distrust {}",
+                "accepted  issuer {} is newer than the backup: nodes accept it, and programs that read lists refuse it. If its manager was stolen: certus manager remove ID \
+                 --compromised --unrecorded. To end only that manager's issuers: certus approve --restored --distrust {}",
                 issuer.key_hash.short(),
                 &digits[..16]
             ));

@@ -49,6 +49,12 @@ fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
     // The manager has never accepted that issuer, and must know it as distrusted all the same.
     let returned = group.world.daemon(&[&late[..], &["--manager", &group.addresses()]].concat());
     returned.wait_for_log("CT-1106");
+    let late_files = IdentityDir::at(group.world.path("late/certs/worker-late"));
+    let is_told = || {
+        let bundle = late_files.load().unwrap().unwrap().bundle;
+        bundle.issuers().eq(files.load().unwrap().unwrap().bundle.issuers()) && bundle.distrusted().len() > 0
+    };
+    until("a refused worker accepts that issuer no more", is_told, || returned.log());
     let steps = group.world.run(&["cluster", "status"]).stdout;
     assert!(!steps.contains(". approve:"), "{steps}");
 

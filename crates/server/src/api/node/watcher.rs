@@ -246,7 +246,8 @@ impl Watcher<'_> {
                         self.require_record()?;
                     }
                     sent = bundle.epoch();
-                    self.send(Kind::Bundle(self.compatible_bundle(bundle)?)).await?;
+                    let message = compatible_bundle(self.context, bundle, &self.understands);
+                    self.send(Kind::Bundle(message.map_err(WatchError::StateError)?)).await?;
                 }
             }
         }
@@ -274,24 +275,6 @@ impl Watcher<'_> {
             Change::AdoptedRoots(_) => self.understands.contains(Feature::AdoptedCa),
             _ => true,
         }
-    }
-
-    /// Returns a bundle that this node can use. The first released version accepts only the root that the
-    /// cluster had when the node joined. That root still works, because cross-certificates lead from it to
-    /// the later ones.
-    fn compatible_bundle(&self, bundle: &Bundle) -> Result<v1::Bundle, WatchError> {
-        let mut message = certus_wire::bundle_to_wire(bundle);
-        if !self.understands.contains(Feature::RootRotation) {
-            let first = self.context.state.read(|view| {
-                let first = certus_ca::root_rotation(view)?.and_then(|rotation| rotation.first);
-                first.map_or(Ok(None), |first| certus_ca::root(view, &first))
-            });
-            if let Some(first) = first.map_err(WatchError::StateError)? {
-                message.roots = vec![first.der];
-                message.intermediates.clear();
-            }
-        }
-        Ok(message)
     }
 
     /// Fails unless the node's certificate is on record, as is required if its issuer is distrusted. The
@@ -399,6 +382,28 @@ impl Watcher<'_> {
             self.updates.send(update).await.map_err(|_| WatchError::Disconnected)
         }
     }
+}
+
+/// Returns a bundle that a node can use. The first released version accepts only the root that the
+/// cluster had when the node joined. That root still works, because cross-certificates lead from it to
+/// the later ones.
+pub(super) fn compatible_bundle(
+    context: &ManagerContext,
+    bundle: &Bundle,
+    understands: &Features,
+) -> Result<v1::Bundle, StateError> {
+    let mut message = certus_wire::bundle_to_wire(bundle);
+    if !understands.contains(Feature::RootRotation) {
+        let first = context.state.read(|view| {
+            let first = certus_ca::root_rotation(view)?.and_then(|rotation| rotation.first);
+            first.map_or(Ok(None), |first| certus_ca::root(view, &first))
+        });
+        if let Some(first) = first? {
+            message.roots = vec![first.der];
+            message.intermediates.clear();
+        }
+    }
+    Ok(message)
 }
 
 /// Returns the feature that a node needs to receive `kind`. A new kind names a feature, so that older nodes
