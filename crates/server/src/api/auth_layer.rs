@@ -25,7 +25,7 @@ use self::caller_rights::decide;
 use self::unconfirmed::Access;
 use super::Caller;
 use super::authorise::{self, IfOutdated};
-use super::node::refused::RefusedWatch;
+use super::node::refused::RefusedWorker;
 use crate::context::ManagerContext;
 use crate::state::replicated_state::StateError;
 use crate::state::{hurry, requester};
@@ -125,7 +125,9 @@ where
                         info!(%call, from, peer, %refusal, "call refused");
                     }
                     let role = caller.as_ref().and_then(Caller::node).map(|(node, _)| node.role);
-                    match role.and_then(|role| RefusedWatch::of(&context, &call, role, &refusal)).zip(request)
+                    match role
+                        .and_then(|role| RefusedWorker::of(&context, &call, role, &refusal))
+                        .zip(request)
                     {
                         Some((refused, mut request)) => {
                             request.extensions_mut().insert(refused);

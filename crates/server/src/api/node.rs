@@ -18,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use tracing::{debug, info, warn};
 
-use self::refused::RefusedWatch;
+use self::refused::RefusedWorker;
 use self::watcher::{Watcher, lost_contact, removed_manager};
 use super::{Caller, caller_of, identity_of, peer_of, programs, refuse};
 use crate::admit::{Application, admit, optional_id};
@@ -130,7 +130,7 @@ impl v1::node_server::Node for Node {
         if let Some(since) = self.context.contact.lost_since() {
             return Err(refuse(&lost_contact(since)));
         }
-        let refused = request.extensions().get::<RefusedWatch>().cloned();
+        let refused = request.extensions().get::<RefusedWorker>().cloned();
         let mut reports = request.into_inner();
         let first = tokio::time::timeout(FIRST_REPORT, reports.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no first report"))??;

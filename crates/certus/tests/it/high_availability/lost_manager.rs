@@ -1,12 +1,16 @@
 //! A manager joins after the backup and is stolen. The restored cluster has no record of it.
 
 use certus_node::files::IdentityDir;
+use test_requirements::has_program;
 
 use crate::support::cluster::Group;
 use crate::support::harness::{port, until};
 
 #[test]
 fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
+    if !has_program("openssl") {
+        return;
+    }
     let mut group = Group::of_one(&[]);
     let worker = group.worker("web-1");
     group.world.write("pass", "correct horse\n");
@@ -20,10 +24,17 @@ fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
     group.join("m2");
     until("the worker accepts the issuer of m2", || issuers() > before, || worker.log());
     group.world.token("late.token", &["--id", "late"]);
-    let late = ["worker", "start", "--id", "late", "--data-dir", "late"];
+    let late = ["worker", "start", "--id", "late", "--data-dir", "late", "--config", "late.yaml"];
+    group
+        .world
+        .write("late.yaml", &format!("publish: {{crl: '{}'}}\n", group.world.path("late.crl").display()));
+    group.world.run(&["cluster", "bundle", "--output", "roots.pem"]).ok();
+    let verify = "openssl verify -crl_check_all -CAfile roots.pem -CRLfile late.crl \
+                  -untrusted late/certs/worker-late/node.crt late/certs/worker-late/node.crt";
     let at_m2 = ["--manager", &group.place("m2").address, "--token-file", "late.token"];
     let joined = group.world.daemon(&[&late[..], &at_m2].concat());
     joined.ready(&group.world.path("late"));
+    until("its CRLs accept the issuer of m2", || group.world.shell(verify).code == 0, || joined.log());
     assert_eq!(joined.end(), 0);
 
     for id in ["m1", "m2"] {
@@ -55,6 +66,7 @@ fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
         bundle.issuers().eq(files.load().unwrap().unwrap().bundle.issuers()) && bundle.distrusted().len() > 0
     };
     until("a refused worker accepts that issuer no more", is_told, || returned.log());
+    until("nor do its CRLs", || group.world.shell(verify).code != 0, || returned.log());
     let steps = group.world.run(&["cluster", "status"]).stdout;
     assert!(!steps.contains(". approve:"), "{steps}");
 

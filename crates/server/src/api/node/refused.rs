@@ -1,7 +1,7 @@
-//! The watch of a worker that the managers refuse after a restore. It gets the bundle, and nothing else.
+//! A worker that the managers refuse after a restore gets the bundle and the CRLs, and nothing else.
 //!
-//! Such a worker still serves, and would accept a stolen manager's certificates. The caller may be that thief, and
-//! learns only what the CRLs say.
+//! Such a worker and its programs still serve, and would accept a stolen manager's certificates. The caller may be that
+//! thief, and learns only what is public.
 
 use certus_pki::{Diagnostic, Features, Role, error_code};
 use certus_wire::rpc::Outgoing;
@@ -14,26 +14,26 @@ use crate::context::ManagerContext;
 
 /// The refusal of a call that reaches the service all the same.
 #[derive(Clone)]
-pub(in crate::api) struct RefusedWatch(Diagnostic);
+pub(in crate::api) struct RefusedWorker(Diagnostic);
 
-impl RefusedWatch {
+impl RefusedWorker {
     /// Returns `None` unless a restore may have lost the worker's certificate, and an issuer is distrusted.
     pub(in crate::api) fn of(
         context: &ManagerContext,
         call: &str,
         role: Role,
         refusal: &Diagnostic,
-    ) -> Option<RefusedWatch> {
+    ) -> Option<RefusedWorker> {
         let trust = context.publisher.current();
-        let is_due = call == "/certus.v1.Node/Watch"
+        let is_due = matches!(call, "/certus.v1.Node/Watch" | "/certus.v1.Cluster/RevocationLists")
             && role == Role::Worker
             && [error_code::UNKNOWN_NODE, error_code::ISSUER_NOT_ACTIVE].contains(&refusal.code)
             && trust.epoch().generation > 0
             && trust.bundle().distrusted().len() > 0;
-        is_due.then(|| RefusedWatch(refusal.clone()))
+        is_due.then(|| RefusedWorker(refusal.clone()))
     }
 
-    /// Returns the bundle and then the refusal; only the refusal if the worker is up to date.
+    /// Answers a watch with the bundle and then the refusal; only the refusal if the worker is up to date.
     pub(super) async fn answer(
         self,
         context: &ManagerContext,
