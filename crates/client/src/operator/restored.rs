@@ -206,11 +206,18 @@ impl RestorePlan {
         if self.revocations.contains_key(&id) {
             return Some("nodes report that it was revoked".to_owned());
         }
-        if has_ended_issuer(cert) || self.distrusted.keys().any(|issuer| issuer.key_hash == id.issuer) {
-            return Some("its issuer is distrusted: create a token for the node".to_owned());
+        let has_code =
+            |code: ErrorCode| cert.refused.as_ref().is_some_and(|why| why.code == u32::from(code.number()));
+        if has_code(error_code::ISSUER_NOT_ACTIVE)
+            || self.distrusted.keys().any(|issuer| issuer.key_hash == id.issuer)
+        {
+            let name = cert.node.splitn(4, '/').last().unwrap_or_default();
+            return Some(format!(
+                "its issuer is distrusted: create a token for the node. Keep a worker's data directory: it may have \
+                 withdrawals that come back only then. To give it up: certus block add {name}"
+            ));
         }
         let refused = cert.refused.as_ref()?;
-        let has_code = |code: ErrorCode| refused.code == u32::from(code.number());
         let other = match &refused.hint {
             // A thief with an older copy may have renewed first.
             Some(hint) if has_code(error_code::ID_IN_USE) => {
@@ -223,11 +230,6 @@ impl RestorePlan {
         };
         Some(format!("{}{other}; to end this certificate: certus cert revoke {}", refused.message, id.serial))
     }
-}
-
-/// Returns true if nodes refuse the certificate's issuer. An admin can neither record nor revoke it.
-pub fn has_ended_issuer(cert: &v1::UnrecordedCert) -> bool {
-    cert.refused.as_ref().is_some_and(|why| why.code == u32::from(error_code::ISSUER_NOT_ACTIVE.number()))
 }
 
 /// Returns the identity in a certificate, if it is that of an operator.

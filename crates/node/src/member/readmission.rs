@@ -25,6 +25,11 @@ impl CertificateRefusals {
         refusal(error, node).is_some_and(|why| self.count(why))
     }
 
+    /// Makes the next refusal certain: the node's own bundle rejects its certificate, so no manager merely lags.
+    pub(crate) fn expect(&mut self) {
+        self.times = self.times.max(REFUSALS_MIN - 1);
+    }
+
     /// Counts a refusal, or this node's rejection of a manager's roots. Returns true as [`Self::record`] does.
     pub(crate) fn count(&mut self, why: Diagnostic) -> bool {
         self.times = self.times.saturating_add(1);
@@ -80,6 +85,13 @@ pub(crate) fn unusable(node: Option<&SpiffeId>, why: &certus_tls::PublishError) 
         }
         (Some(_), certus_tls::PublishError::Identity(Rejection::NotYetValid { .. })) => {
             why.explain().hint(BEHIND)
+        }
+        (Some(node), certus_tls::PublishError::Identity(Rejection::IssuerNotActive { .. })) => {
+            Diagnostic::new(
+                error_code::ISSUER_NOT_ACTIVE,
+                "the issuer of this node's certificate is distrusted",
+            )
+            .hint(format!("a certificate on record is renewed now. Otherwise: {}", readmission_hint(node)))
         }
         _ => why.explain(),
     }

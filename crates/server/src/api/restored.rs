@@ -33,8 +33,13 @@ pub(super) fn here(context: &ManagerContext) -> Result<v1::Restored, Diagnostic>
         let mut certs = Vec::new();
         for seen in seen.into_iter().take(LISTED_MAX) {
             let issuer = &seen.cert.cert.issuer;
+            let is_distrusted = context.publisher.current().bundle().has_distrusted(issuer);
+            // Nothing revokes such a certificate, so a block is how an admin gives its holder up.
+            if is_distrusted && certus_ca::block(view, &BlockTarget::Id(seen.cert.node.clone()))?.is_some() {
+                continue;
+            }
             // Its chain may lead to a root that was replaced since.
-            let refused = match context.publisher.current().bundle().has_distrusted(issuer) {
+            let refused = match is_distrusted {
                 true => Some(Refusal::IssuerNotActive { actual: issuer.short() }),
                 false => certus_ca::check_chain(view, now, &seen.chain)?.err(),
             };

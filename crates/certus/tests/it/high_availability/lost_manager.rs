@@ -67,8 +67,11 @@ fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
     };
     until("a refused worker accepts that issuer no more", is_told, || returned.log());
     until("nor do its CRLs", || group.world.shell(verify).code != 0, || returned.log());
-    let steps = group.world.run(&["cluster", "status"]).stdout;
-    assert!(!steps.contains(". approve:"), "{steps}");
+    // Its journal does not count yet, so a step waits until it has joined again or is given up.
+    let has_step = || group.world.run(&["cluster", "status"]).stdout.contains(". approve:");
+    assert!(has_step() && waiting().contains("certus block add worker/late"), "{}", waiting());
+    group.world.run(&["block", "add", "worker/late"]).ok();
+    assert!(!has_step(), "{}", waiting());
 
     // The theft of its successor is another one.
     group.join_at("m2", &format!("127.0.0.1:{}", port()), &group.addresses(), &["--replace"]);

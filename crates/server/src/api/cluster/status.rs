@@ -76,9 +76,7 @@ impl Cluster {
         let circumstances = Circumstances {
             moved_to: None,
             is_root_in_token: root_state.as_ref().is_some_and(|root| !root.key_uri.is_empty()),
-            has_reports: kept > 0
-                || !restored.certs.iter().all(certus_client::operator::restored::has_ended_issuer)
-                || restore.as_ref().and_then(waits).is_some(),
+            has_reports: kept > 0 || !restored.certs.is_empty() || restore.as_ref().and_then(waits).is_some(),
         };
         let waiting = waiting.map_err(|error| refuse(&error))?.waiting;
         let (outstanding, checklist) = self.outstanding(&waiting, &seen.connected, circumstances).await?;
