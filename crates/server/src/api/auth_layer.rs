@@ -1,9 +1,11 @@
 //! The authorisation layer before every service: checks each call against the table of `authorise`.
 
 mod caller_rights;
+mod refused_worker;
 pub(super) mod unconfirmed;
 
 pub(super) use self::caller_rights::{forged, is_on_record};
+pub(super) use self::refused_worker::RefusedWorker;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -25,7 +27,6 @@ use self::caller_rights::decide;
 use self::unconfirmed::Access;
 use super::Caller;
 use super::authorise::{self, IfOutdated};
-use super::node::refused::RefusedWorker;
 use crate::context::ManagerContext;
 use crate::state::replicated_state::StateError;
 use crate::state::{hurry, requester};

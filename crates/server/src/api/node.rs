@@ -1,7 +1,7 @@
 //! The `Node` service: renewal, certificates for other programs, and the watch for changes.
 
 pub(super) mod journal;
-pub(super) mod refused;
+mod refused;
 mod watcher;
 
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use tracing::{debug, info, warn};
 
-use self::refused::RefusedWorker;
 use self::watcher::{Watcher, lost_contact, removed_manager};
+use super::auth_layer::RefusedWorker;
 use super::{Caller, caller_of, identity_of, peer_of, programs, refuse};
 use crate::admit::{Application, admit, optional_id};
 use crate::context::ManagerContext;
@@ -137,7 +137,7 @@ impl v1::node_server::Node for Node {
         let first =
             first.ok_or_else(|| Status::invalid_argument("the stream ended before its first report"))?;
         if let Some(refused) = refused {
-            return refused.answer(&self.context, &first).await.map(Response::new);
+            return refused::answer(refused, &self.context, &first).await.map(Response::new);
         }
         let node_epoch = certus_wire::epoch(first.enforced.as_ref());
 
