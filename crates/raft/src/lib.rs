@@ -371,6 +371,8 @@ impl<M: Machine> Replica<M> {
 
     /// Returns the replica's current status.
     pub fn status(&self) -> Status {
+        // The metrics of openraft may still lack an entry whose proposer has its reply.
+        let applied = self.inner.progress.applied_next.borrow().checked_sub(1);
         let metrics = self.inner.raft.metrics();
         let now = metrics.borrow();
         let membership = now.membership_config.membership();
@@ -383,8 +385,8 @@ impl<M: Machine> Replica<M> {
             leader,
             leader_address: leader.and_then(|id| membership.get_node(&id)).map(|node| node.address.clone()),
             term: now.current_term,
-            applied: now.last_applied.map(|id| id.index),
-            last_log: now.last_log_index,
+            applied,
+            last_log: now.last_log_index.max(applied),
             quorum_silence: now.millis_since_quorum_ack.filter(|_| leading).map(Duration::from_millis),
         }
     }
