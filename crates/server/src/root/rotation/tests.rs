@@ -1,5 +1,7 @@
 //! A rotation that finishes by itself, and which nodes follow it.
 
+use certus_ca::Withdrawal;
+
 use super::*;
 use crate::issuing::journal_seal::JournalSeal;
 use crate::manager::tests::SingleManager;
@@ -99,19 +101,20 @@ async fn i10_watchers_share_no_bundle_or_journal_from_before_a_change() {
     let cluster = SingleManager::start().await;
     let context = cluster.manager.context();
     let seal = JournalSeal::of(&context.dir, &cluster.identity.cluster).unwrap();
-    let roots_and_entries = async || {
+    let trusted_and_ended = async || {
         let view = context.state.replica.view().unwrap();
         let [journal, again] = [(); 2].map(|()| seal.entries_after(&view, 0).unwrap());
         assert!(Arc::ptr_eq(&journal, &again));
         let bundle = context.fan_out.bundle(&context.state).await.unwrap();
-        let entries = (*journal).as_ref().unwrap().entries.len();
-        assert_eq!(entries, certus_ca::journal::after(&view, 0).unwrap().len());
-        ((*bundle).as_ref().unwrap().roots().len(), entries)
+        let entries = certus_ca::journal::after(&view, 0).unwrap();
+        assert_eq!((*journal).as_ref().unwrap().entries.len(), entries.len());
+        // The issuer that is signed ahead gets its entry at any moment.
+        let ended = entries.iter().filter(|row| matches!(row.entry.withdrawal, Withdrawal::RootEnded { .. }));
+        ((*bundle).as_ref().unwrap().roots().len(), ended.count())
     };
     rotate(&cluster, Step::Begin).await;
-    let (roots, entries) = roots_and_entries().await;
-    assert_eq!(roots, 2);
+    assert_eq!(trusted_and_ended().await, (2, 0));
     rotate(&cluster, Step::Finish).await;
-    assert_eq!(roots_and_entries().await, (1, entries + 1), "the end of the former root");
+    assert_eq!(trusted_and_ended().await, (1, 1), "the end of the former root");
     cluster.manager.shutdown().await.unwrap();
 }
