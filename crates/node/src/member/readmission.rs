@@ -26,7 +26,7 @@ impl CertificateRefusals {
     }
 
     /// Makes the next refusal certain: the node's own bundle rejects its certificate, so no manager merely lags.
-    pub(crate) fn expect(&mut self) {
+    pub(crate) fn make_next_certain(&mut self) {
         self.times = self.times.max(REFUSALS_MIN - 1);
     }
 
@@ -120,6 +120,9 @@ mod tests {
         assert!(diagnostic.hint.unwrap().starts_with("certus token create --id web-1 --replace"));
         refusals.accepted();
         assert_eq!(refusals.explain(), None);
+        refusals.make_next_certain();
+        assert_eq!(refusals.explain(), None);
+        assert!(refusals.record(&refused, &node()), "its own bundle has said so");
     }
 
     #[test]

@@ -118,7 +118,7 @@ impl CredentialTask {
         };
         if bundle.distrusted().any(|issuer| issuer.key_hash.as_bytes()[..20] == *own) {
             tracing::warn!("the issuer of this node's certificate is distrusted: renewing now");
-            self.state.send_modify(|state| state.refused.expect());
+            self.state.send_modify(|state| state.refused.make_next_certain());
             self.schedule.request();
         } else if current.identity().is_some_and(|own| bundle.trusted_roots().misses_company(own.chain())) {
             tracing::warn!("a restore has lost the root above this node's certificate: renewing now");
