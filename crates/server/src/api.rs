@@ -27,9 +27,9 @@ pub use cluster::rules::reach_of;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use certus_pki::SpiffeId;
 use certus_pki::defaults::REQUEST_BYTES_MAX;
 use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::{Purpose, SpiffeId, verify_peer};
 use certus_tls::PeerIdentity;
 use certus_wire::MESSAGE_BYTES_MAX;
 use certus_wire::v1::bootstrap_server::BootstrapServer;
@@ -59,6 +59,12 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// Returns true if the caller's chain verifies at this moment. A clock may have been wrong at the handshake.
+    fn is_valid_now(&self, context: &ManagerContext) -> bool {
+        let trust = context.publisher.current();
+        verify_peer(&self.chain, trust.bundle(), context.state.now(), Purpose::Client).is_ok()
+    }
+
     /// Returns the SPIFFE ID in the caller's certificate, and the caller's address.
     pub(crate) fn node(&self) -> Option<(&SpiffeId, SocketAddr)> {
         Some((self.peer.as_ref()?.peer.identity.as_ref()?, self.address))

@@ -162,7 +162,10 @@ impl v1::quorum_server::Quorum for Quorum {
             operator.as_ref().map_or(Ok(false), |check| unconfirmed::refuses(context, check));
         let refuses_operator = refuses_operator.map_err(|error| refuse(&error))?;
         if accept_clock {
-            clock::accept_for_manager(context, super::peer_of(&request)?.peer.expired).await;
+            // Its connection may be from the time when the clocks were ahead.
+            let caller = request.extensions().get::<super::Caller>();
+            let cannot_propose = caller.is_some_and(|caller| !caller.is_valid_now(context));
+            clock::accept_for_manager(context, cannot_propose).await;
         }
         Ok(Response::new(v1::RollCallReply {
             opens_root: context.root_data_key.is_held_after(applied).await,

@@ -100,7 +100,9 @@ impl Issuers {
         let (cluster, root) = self.signing_root()?;
         let due = issuer_due(&self.issuance.key().issuer, &cluster);
         let is_from_future = now < self.issuance.key().issuer.certificate().not_before;
-        if now < due && !is_from_future && !self.needs_new_settings() {
+        // It seemed to have expired while the clocks were ahead.
+        let has_ended = self.is_active(&self.issuance.key().issuer)? == Some(false);
+        if now < due && !is_from_future && !has_ended && !self.needs_new_settings() {
             self.is_held_back.store(false, Ordering::Relaxed);
             return Ok(due);
         }

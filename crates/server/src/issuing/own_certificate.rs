@@ -13,7 +13,7 @@ use certus_ca::RenewRequest;
 use certus_client::files::{IdentityDir, NewCredentials};
 use certus_pki::cert::Certificate;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Csr, PrivateKey, Signer, UnixTime, error_code};
+use certus_pki::{CertId, Csr, PrivateKey, Sha256, Signer, UnixTime, error_code};
 use certus_raft::ProposeError;
 use certus_runtime::metrics::Metrics;
 use certus_runtime::renewal_schedule::{renewal_due, retry_after, time_until};
@@ -66,6 +66,7 @@ impl OwnCertificate {
         let mut jitter = [0];
         let _ = fill(&mut jitter);
         let mut failures = 0_u32;
+        let mut credentials = self.publisher.credentials();
         loop {
             let now = self.managers.state.now();
             let wait = match self.renew_if_due(now, jitter[0]).await {
@@ -94,6 +95,10 @@ impl OwnCertificate {
             };
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
+                // A new bundle can end the issuer, and follows each correction of the cluster's time.
+                () = async {
+                    while credentials.changed().await && !self.is_expired(self.managers.state.now()) {}
+                } => {}
                 () = self.requested.notified() => {
                     if let Err(failed) = self.renew_now().await {
                         warn!(explanation = %failed.explain(), "the requested renewal failed");
@@ -118,7 +123,7 @@ impl OwnCertificate {
         let snapshot = self.publisher.current();
         let own = snapshot.identity().ok_or(MaintenanceError::NoIdentity)?;
         self.managers.state.check_clock().map_err(MaintenanceError::State)?;
-        if has_expired(own, now) {
+        if has_expired(&snapshot, now) {
             let renewed = self.renew_expired().await;
             self.note_need_of_root(&renewed);
             return renewed;
@@ -141,8 +146,7 @@ impl OwnCertificate {
     /// Signs a certificate over a new key, and records it in the log like every other.
     async fn renew(&self, own: &Identity) -> Result<UnixTime, MaintenanceError> {
         let key = self.new_key(own)?;
-        let issuer = own.chain().get(1).ok_or(MaintenanceError::NoIdentity)?;
-        let issuer = Certificate::from_der(issuer).map_err(|_| MaintenanceError::NoIdentity)?.key_hash();
+        let issuer = issuer_of(own).ok_or(MaintenanceError::NoIdentity)?;
         let from = CertId { issuer, serial: own.leaf().serial };
         let public_key = key.public_key().clone();
         let request = RenewRequest { node: self.managers.own.clone(), from, public_key };
@@ -272,7 +276,7 @@ impl OwnCertificate {
 
     /// Returns true if the certificate has expired at `now`.
     fn is_expired(&self, now: UnixTime) -> bool {
-        self.publisher.current().identity().is_some_and(|own| has_expired(own, now))
+        has_expired(&self.publisher.current(), now)
     }
 
     /// Explains why the certificate cannot be used, with a hint.
@@ -301,7 +305,16 @@ impl OwnCertificate {
     }
 }
 
-/// Returns true also for a certificate from the future, which is replaced in the same way.
-fn has_expired(own: &Identity, now: UnixTime) -> bool {
-    own.leaf().not_after < now || now < own.leaf().not_before
+/// Returns true also for what clocks that were ahead leave behind, which is replaced in the same way: a certificate from
+/// the future, and one whose issuer has ended because it seemed to have expired.
+fn has_expired(snapshot: &Snapshot, now: UnixTime) -> bool {
+    snapshot.identity().is_some_and(|own| {
+        own.leaf().not_after < now
+            || now < own.leaf().not_before
+            || issuer_of(own).is_some_and(|issuer| snapshot.bundle().has_distrusted(&issuer))
+    })
+}
+
+fn issuer_of(own: &Identity) -> Option<Sha256> {
+    Certificate::from_der(own.chain().get(1)?).ok().map(|issuer| issuer.key_hash())
 }

@@ -63,9 +63,11 @@ impl StoredManager {
             let identity = stored.identity.clone();
             // After a crash, the state lacks the last entries until the log is replayed.
             let lags = applied.as_ref().is_none_or(|applied| applied.epoch() < stored.bundle.epoch());
-            if !lags && certus_ca::node(&view, &identity).map_err(damaged)?.is_none() {
+            let record = certus_ca::node(&view, &identity).map_err(damaged)?;
+            if !lags && record.is_none() {
                 continue;
             }
+            let is_member = !lags && record.is_some_and(|node| node.state == certus_ca::NodeState::Active);
             let issuing = dir
                 .issuing_key(IssuerPurpose::Nodes, &identity.cluster, &cluster_key)
                 .map_err(StartError::Keys)?;
@@ -77,6 +79,10 @@ impl StoredManager {
                     Err(PublishError::Identity(
                         Rejection::Expired { .. } | Rejection::NotYetValid { .. },
                     )) => Ok((snapshot, true)),
+                    // Clocks that were ahead have ended its issuer.
+                    Err(PublishError::Identity(Rejection::IssuerNotActive { .. })) if is_member => {
+                        Ok((snapshot, true))
+                    }
                     Err(unusable) => Err(unusable),
                 }
             };

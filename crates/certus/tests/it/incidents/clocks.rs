@@ -146,3 +146,21 @@ fn a_rotation_that_finishes_while_the_clocks_are_a_year_ahead_locks_nobody_out()
     until("an operator", operator, || manager.log());
     works(&world, "after");
 }
+
+/// Its certificate is then valid by its dates, and below an issuer that has ended.
+#[test]
+fn a_lone_manager_that_stops_before_it_stores_a_certificate_a_year_ahead_starts_again() {
+    let Some(world) = World::with_clock() else { return };
+    let manager = world.manager();
+    world.shell("cp -a m1/certs certs-before").ok();
+    set(&world, "clock", 400 * DAY);
+    world.line("cluster clock --accept --data-dir m1").ok();
+    manager.wait_for_log("the manager renewed its own certificate");
+    assert_eq!(manager.end(), 0);
+    world.shell("rm -r m1/certs; mv certs-before m1/certs").ok();
+    set(&world, "clock", 0);
+    world.line("cluster clock --accept --data-dir m1").ok();
+    let _manager = world.start("m1", "manager start");
+    world.line("cluster operator --data-dir m1").ok();
+    works(&world, "after");
+}

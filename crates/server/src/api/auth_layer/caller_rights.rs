@@ -4,9 +4,7 @@ use std::time::Instant;
 
 use certus_ca::store::StoreError;
 use certus_ca::{BlockTarget, NodeRecord, NodeState};
-use certus_pki::{
-    Diagnostic, Explain, Grant, Peer, Purpose, Role, Sha256, SpiffeId, error_code, verify_peer,
-};
+use certus_pki::{Diagnostic, Explain, Grant, Peer, Role, Sha256, SpiffeId, error_code};
 use certus_raft::storage::StateView;
 use certus_tls::PeerIdentity;
 use tracing::warn;
@@ -78,12 +76,7 @@ pub(super) fn decide(
                 caller_rights(view, context, identity, &peer.peer, record)
             });
             let rights = read.map_err(|error| error.explain())??;
-            // A clock may have been wrong at the handshake.
-            let is_valid_now = || {
-                let trust = context.publisher.current();
-                verify_peer(&caller.chain, trust.bundle(), context.state.now(), Purpose::Client).is_ok()
-            };
-            let is_expired = peer.peer.expired && !is_valid_now();
+            let is_expired = peer.peer.expired && !caller.is_valid_now(context);
             Some(CallerRights { expired_at: is_expired.then_some(peer.peer.not_after), ..rights })
         }
     };
