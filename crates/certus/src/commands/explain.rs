@@ -110,7 +110,7 @@ async fn node(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
     };
     context.terminal.report(&report, || {
         let mut lines = vec![("state", report.text.clone())];
-lines.extend(detail.blocks.iter().map(|block| ("blocked", block_text(block, now))));
+        lines.extend(detail.blocks.iter().map(|block| ("blocked", block_text(block, now))));
         if report.state != NodeState::Revoked {
             let end = format::at(cert.not_after);
             lines.push(("lifetime", lifetime_text(&detail)));
@@ -120,7 +120,8 @@ lines.extend(detail.blocks.iter().map(|block| ("blocked", block_text(block, now)
                 match format::role(&report.node).as_str() {
                     "client" if detail.admission.is_some() => "a person repeats `certus login`; with --oidc, any command renews after a third of the lifetime".to_owned(),
                     "client" => "by any command after a third of the lifetime".to_owned(),
-_ if cert.untrusted => "by itself, as soon as it reaches a manager".to_owned(),
+                    "manager" if cert.untrusted && end >= now => "none: the managers refuse its issuer. Run certus manager remove ID, and join it anew".to_owned(),
+                    _ if cert.untrusted => "by itself, as soon as it reaches a manager".to_owned(),
                     _ => format!("by itself; due {}", format::at(cert.renew_by).relative_to(now)),
                 },
             ));

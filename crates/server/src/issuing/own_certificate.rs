@@ -17,7 +17,7 @@ use certus_pki::{CertId, Csr, PrivateKey, Sha256, Signer, UnixTime, error_code};
 use certus_raft::ProposeError;
 use certus_runtime::metrics::Metrics;
 use certus_runtime::renewal_schedule::{renewal_due, retry_after, time_until};
-use certus_tls::{Identity, PublishError, Publisher, Snapshot};
+use certus_tls::{Credentials, Identity, PublishError, Publisher, Snapshot};
 use certus_wire::v1;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -95,15 +95,25 @@ impl OwnCertificate {
             };
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
-                // A new bundle can end the issuer, and follows each correction of the cluster's time.
-                () = async {
-                    while credentials.changed().await && !self.is_expired(self.managers.state.now()) {}
-                } => {}
+                () = self.until_expiry(&mut credentials, now) => {}
                 () = self.requested.notified() => {
                     if let Err(failed) = self.renew_now().await {
                         warn!(explanation = %failed.explain(), "the requested renewal failed");
                     }
                 }
+            }
+        }
+    }
+
+    /// Waits until the certificate has expired by a jump of the clock after `since`, or is expired under a new bundle. A
+    /// bundle can end the issuer, and follows each correction of the cluster's time.
+    async fn until_expiry(&self, credentials: &mut Credentials, since: UnixTime) {
+        let was_expired = self.is_expired(since);
+        loop {
+            // `self` has the publisher, so the channel stays open.
+            let has_changed = tokio::time::timeout(CLOCK_CHECK, credentials.changed()).await.is_ok();
+            if (has_changed || !was_expired) && self.is_expired(self.managers.state.now()) {
+                return;
             }
         }
     }

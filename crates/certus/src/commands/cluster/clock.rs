@@ -58,7 +58,7 @@ pub(crate) async fn run(context: &Context, clock: Clock) -> Result<Exit, Diagnos
     context.terminal.report(&report, || {
         let set_back = match &report.set_back_from {
             Some(from) => format!(
-                "from {from}. Managers and nodes replace their certificates from the future by themselves. Start those that are stopped; certus cluster status then shows what is left. If your own identity is from that time, run on a manager's machine: certus cluster operators create --data-dir DIR"
+                "from {from}. Managers and nodes replace their certificates from the future by themselves. Start those that are stopped. A manager that missed the expiry of its issuer must join anew; certus cluster status then shows what is left. If your own identity is from that time, run on a manager's machine: certus cluster operators create --data-dir DIR"
             ),
             None => "no: the cluster's time was not ahead".to_owned(),
         };
