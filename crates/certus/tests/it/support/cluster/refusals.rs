@@ -57,6 +57,8 @@ impl Kind {
                 ("CT-1114", AboutNode),
                 ("CT-2204", AboutNode),
                 ("CT-1102", Handshake),
+                // It has started in the last second of its certificate, and has connected with it.
+                ("CT-3105: our own certificate of this connection expired", AboutNode),
             ],
             Kind::Ends => &[("CT-1115", Handshake), ("CT-1116", Handshake)],
             Kind::ManagerChanges => &[
