@@ -127,7 +127,8 @@ impl UnknownCertificates {
             });
             let is_replaced = certus_ca::latest_cert(view, &seen.cert.node)?.is_some_and(|newest| {
                 (may_have_joined || newest.how != IssueReason::Renewed)
-                    && seen.first_seen < newest.issued_at
+                    // A worker calls, is refused and joins within one second. One that goes on calling is listed again.
+                    && (seen.first_seen < newest.issued_at || seen.cert.node.role == Role::Worker)
                     && seen.last_seen <= newest.issued_at.plus(CALLS_UNDER_WAY)
             });
             let is_over =

@@ -5,6 +5,7 @@ use test_requirements::has_program;
 
 use crate::support::cluster::Group;
 use crate::support::harness::{port, until};
+use crate::support::openssl::openssl;
 
 #[test]
 fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
@@ -81,4 +82,64 @@ fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
     group.world.token("third", &[]);
     let said = group.world.run(&[&report[..], &["--json"]].concat()).ok().json();
     assert_eq!(said["tokens"], 2, "{said:#}");
+}
+
+/// The thief can forge what a refused worker returns, so its journal counts only with a new certificate.
+#[test]
+fn i10_a_worker_from_a_stolen_manager_returns_its_revocations_when_it_joins_again() {
+    if !has_program("openssl") {
+        return;
+    }
+    let mut group = Group::of_one(&[]);
+    let other = group.worker("web-1");
+    assert_eq!(group.worker("stolen").end(), 0);
+    group.world.write("pass", "correct horse\n");
+    group.world.line("cluster backup b --data-dir m1 --passphrase-file pass").ok();
+    group.join("m2");
+    assert_eq!(other.end(), 0);
+    group.world.token("late.token", &["--id", "late"]);
+    let start_late = |group: &Group, manager: &str, more: &str| {
+        let words = format!("worker start --id late --data-dir late --manager {manager} {more}");
+        group.world.daemon(&Vec::from_iter(words.split_whitespace()))
+    };
+    let late = start_late(&group, &group.place("m2").address, "--token-file late.token");
+    late.ready(&group.world.path("late"));
+    group.world.line("cert revoke stolen --reason key-compromise --wait").ok();
+    assert_eq!(late.end(), 0);
+
+    for id in ["m1", "m2"] {
+        group.kill(id);
+        std::fs::remove_dir_all(group.world.path(id)).unwrap();
+    }
+    group.places.retain(|place| place.id == "m1");
+    group.world.line("cluster restore b --data-dir m1 --passphrase-file pass").ok();
+    group.start("m1");
+    let other = group.start_worker("web-1", &[]);
+    let world = &group.world;
+    world.line("approve --restored --yes").ok();
+    world.line("manager remove m2 --compromised --unrecorded --yes").ok();
+    let is_accepted = || {
+        world.line("cluster bundle --output roots --force").ok();
+        world.line("cluster crl --output lists --force").ok();
+        let chain = "stolen/certs/worker-stolen/node.crt";
+        openssl(world, &format!("verify -CAfile roots -CRLfile lists -crl_check -untrusted {chain} {chain}"))
+            .0
+    };
+    let waiting = || world.line("approve --restored --dry-run").stdout;
+    let refused = start_late(&group, &group.addresses(), "");
+    until("the approval names the worker", || waiting().contains("block add worker/late"), waiting);
+    assert!(is_accepted());
+    drop(refused);
+
+    world.token("again.token", &["--id", "late"]);
+    let late = start_late(&group, &group.addresses(), "--token-file again.token");
+    until("the CRL has the revocation", || !is_accepted(), || late.log());
+    let files = IdentityDir::at(world.path("web-1/certs/worker-web-1"));
+    let is_told = || files.load().unwrap().unwrap().bundle.revocations().len() > 0;
+    until("the other worker has it", is_told, || other.log());
+    assert!(world.line("block list").ok().stdout.contains("worker/stolen"));
+    assert!(!waiting().contains("worker/late"), "{}", waiting());
+    world.line("approve --restored --yes").ok();
+    let has_no_step = || !world.line("cluster status").stdout.contains(". approve:");
+    until("the step ends", has_no_step, waiting);
 }
