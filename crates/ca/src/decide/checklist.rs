@@ -23,12 +23,7 @@ pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Re
         Command::FinishRootRotation { signing, .. } => {
             open(change_set, &Cause::Rotation(*signing), [Task::Backup, Task::RevokeSignatures])
         }
-        Command::UndoRootRotation { signing, .. } => {
-            let cause = Cause::Rotation(*signing);
-            close(change_set, |open| open.cause == cause)?;
-            // Programs and URLs may have got the undone root.
-            open(change_set, &cause, [Task::RootFiles, Task::Urls])
-        }
+        Command::UndoRootRotation { signing, .. } => rotation_undone(change_set, &Cause::Rotation(*signing)),
         Command::TakeRootOffline { .. } => close(change_set, |open| open.task == Task::TakeOffline),
         Command::BringRootOnline { .. } => root_brought_online(change_set),
         Command::RegisterManager(registration)
@@ -140,10 +135,20 @@ pub(super) fn withdrawal_returned(
         | Withdrawal::RootEnded { .. } => {
             return open(change_set, &Cause::Restore, [Task::RevokeSignatures]);
         }
+        Withdrawal::Signed { .. } => return lost_root_returned(change_set, lost_at),
         _ => return Ok(()),
     };
     let had_root_key = matches!(withdrawal, Withdrawal::Issuer { had_root_key: true, .. });
     theft_before_restore(change_set, cause, lost_at, had_root_key)
+}
+
+/// Asks for a new root if a node tells of a lost one only after a manager's theft was reported.
+fn lost_root_returned(change_set: &mut ChangeSet<'_>, lost_at: UnixTime) -> Result<(), Abort> {
+    let view = change_set.view;
+    let has_theft = read::incidents(view)?.iter().any(|one| one.is_of_manager() && one.at >= lost_at)
+        || read::journal::last_restore(view)?.is_some_and(|restore| restore.salted.is_some());
+    let is_needed = has_theft && !read::has_stray_root(view)? && read::has_stray_root(&change_set.after())?;
+    open(change_set, &Cause::Restore, is_needed.then_some(Task::ReplaceRoot))
 }
 
 /// Opens the tasks for a manager that was stolen before the restore at `lost_at`.
@@ -177,14 +182,15 @@ fn after_theft_of_keys(change_set: &ChangeSet<'_>, had_root: bool) -> Result<Vec
     let view = change_set.view;
     let mut tasks =
         vec![Task::CheckManagers, Task::Review, Task::Backup, Task::OldBackups, Task::RevokeSignatures];
-    if read::signing_root(view)?.is_some_and(|root| root.is_offline()) {
-        tasks.extend(had_root.then_some(Task::JudgeRoot));
-        tasks.push(Task::SignList);
-        // Their lists cannot grow.
-        tasks.extend((!read::former_roots(view, change_set.at)?.is_empty()).then_some(Task::RootFiles));
+    let is_offline = read::signing_root(view)?.is_some_and(|root| root.is_offline());
+    if (had_root && !is_offline) || read::has_stray_root(view)? {
+        tasks.push(Task::ReplaceRoot);
     } else {
-        tasks.extend(had_root.then_some(Task::ReplaceRoot));
+        tasks.extend(had_root.then_some(Task::JudgeRoot));
+        // The thief may have their keys, and their lists cannot grow.
+        tasks.extend((!read::former_roots(view, change_set.at)?.is_empty()).then_some(Task::RootFiles));
     }
+    tasks.extend(is_offline.then_some(Task::SignList));
     tasks.extend(read::webhook(view)?.map(|_| Task::Webhook));
     Ok(tasks)
 }
@@ -260,6 +266,19 @@ fn root_replaced(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot, reply: &Re
     tasks.extend((tokens > 0).then_some(Task::Tokens));
     tasks.extend(pods(change_set)?);
     open(change_set, &Cause::Root, tasks)
+}
+
+/// Programs and URLs may have got the undone root, and backups have its key.
+fn rotation_undone(change_set: &mut ChangeSet<'_>, cause: &Cause) -> Result<(), Abort> {
+    let view = change_set.view;
+    // The undo does not end the root that a thief may have.
+    if let Some(judge) = open_tasks(view)?.into_iter().find(|open| open.task == Task::JudgeRoot) {
+        open(change_set, &judge.cause, [Task::ReplaceRoot])?;
+    }
+    close(change_set, |open| open.cause == *cause)?;
+    let began_at = read::root_rotation(view)?.map(|rotation| rotation.began_at);
+    let backup = (read::last_backup(view)? >= began_at).then_some(Task::Backup);
+    open(change_set, cause, [Task::RootFiles, Task::Urls, Task::OldBackups].into_iter().chain(backup))
 }
 
 /// If a task needed the root's key, that goes offline again afterwards.

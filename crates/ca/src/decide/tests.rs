@@ -24,6 +24,7 @@ mod root_rotation;
 mod rules;
 mod service;
 mod shared;
+mod stray_roots;
 mod subjects;
 mod withdrawals;
 

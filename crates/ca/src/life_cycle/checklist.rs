@@ -73,6 +73,7 @@ pub fn checklist(
         is_awaited: company.as_ref().is_some_and(|company| company.is_awaited),
         company: company.map(|company| company.state),
         unneeded,
+        has_stray_root: read::has_stray_root(view)?,
         steps: Vec::new(),
     };
     // The intruder is shut out first. Then what is down comes back, and the cluster regains its strength.
@@ -113,6 +114,7 @@ struct List<'a> {
     is_awaited: bool,
     /// The signatures that the company should revoke, each with true if its root was stolen.
     unneeded: Vec<(RootSignature, bool)>,
+    has_stray_root: bool,
     steps: Vec<Step>,
 }
 
@@ -293,6 +295,10 @@ impl List<'_> {
                 ),
                 "certus manager list",
             ),
+            Task::ReplaceRoot if self.has_stray_root => step(
+                "replace the root, even if its key was offline: the intruder may have the key from an undone or lost rotation, and other programs accept that too",
+                replace_root,
+            ),
             Task::ReplaceRoot => step("replace the root: the intruder may have its key", replace_root),
             Task::JudgeRoot => step(
                 &format!(
@@ -382,11 +388,17 @@ impl List<'_> {
             Task::Backup => step(
                 match cause {
                     Cause::Rotation(_) => {
-                        "on a manager's machine, make a backup: the older ones restore the former root"
+                        "on a manager's machine, make a backup: an older one can restore another root"
                     }
                     _ => "on a manager's machine, make a backup. One from before the steps above does not count",
                 },
                 "certus cluster backup FILE --data-dir DIR",
+            ),
+            Task::OldBackups if cause.is_planned() => step(
+                &format!(
+                    "destroy the undone root's key: the backups from during its rotation, and any copy in a file or a PKCS#11 token. Other programs still accept what it signs. If somebody may have it, run: {replace_root}"
+                ),
+                "",
             ),
             Task::OldBackups => step("destroy the backups from before this incident: they restore the stolen keys", ""),
         }

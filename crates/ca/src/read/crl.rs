@@ -1,5 +1,7 @@
 //! The required content of the CRLs of the cluster's CAs.
 
+use std::collections::BTreeSet;
+
 use certus_pki::{Certificate, Reason, Revocation, RevokedCert, Root, Sha256, SpiffeId, UnixTime};
 
 use super::issuers::{
@@ -12,7 +14,7 @@ use super::{
 use crate::limits::LISTED_AFTER_EXPIRY;
 use crate::record::{ChainRoot, IssuerCert, RootRecord};
 use crate::store::{StoreError, Table, View};
-use crate::tables::{get, key};
+use crate::tables::{META_ISSUER_CERT, decode, get, key, walk_meta};
 
 /// A CA of the cluster, with the certificates that it issued and that were revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -198,20 +200,38 @@ pub(crate) fn above_undone(view: &dyn View, root_id: &[u8]) -> Result<Option<Vec
     Ok(get::<ChainRoot>(view, Table::Meta, &key::undone_root(root_id))?.map(|above| above.root_id))
 }
 
-/// Returns true if a chain leads from `issuer` to a trusted root through a root that can sign no new CRL: one that was
-/// undone, one that a restore has lost, or the former root of a rotation while its key is offline.
+/// Returns true if a chain leads from `issuer` to a trusted root through a root that can sign no new CRL: a
+/// [stray one](has_stray_root), or the former root of a rotation while its key is offline.
 pub(crate) fn has_unlisted_chain(view: &dyn View, issuer: &IssuerView) -> Result<bool, StoreError> {
+    let former = root_rotation(view)?.and_then(|rotation| rotation.replaced);
+    let former = former.map(|key| super::root(view, &key)).transpose()?.flatten();
+    let offline = former.filter(RootRecord::is_offline).map(|root| root.key_id());
+    let certs = issuer_certs(view, &issuer.key_hash, UnixTime::default())?;
+    let signers = BTreeSet::from_iter(certs.into_iter().map(|cert| cert.root_id));
+    Ok(offline.is_some_and(|root| signers.contains(&root)) || is_any_stray(view, &signers)?)
+}
+
+/// Returns true if a trusted root has cross-signed one that was undone, or that a restore has lost. The managers had
+/// its key, and other programs accept what it signs for as long as they trust that root.
+pub(crate) fn has_stray_root(view: &dyn View) -> Result<bool, StoreError> {
+    let mut known = BTreeSet::from_iter(roots(view)?.iter().map(RootRecord::key_id));
+    // Only the issuers that it has signed tell of a lost root.
+    walk_meta(view, META_ISSUER_CERT, &[], |(_, value)| {
+        known.insert(decode::<IssuerCert>(Table::Meta, &value)?.root_id);
+        Ok(true)
+    })?;
+    is_any_stray(view, &known)
+}
+
+fn is_any_stray(view: &dyn View, root_ids: &BTreeSet<Vec<u8>>) -> Result<bool, StoreError> {
     let (roots, rotation) = (roots(view)?, root_rotation(view)?);
     let find = |id: &[u8]| roots.iter().find(|root| root.key_id() == id);
-    let trusted = |id: &[u8]| find(id).filter(|root| root.active);
-    let former = rotation.as_ref().and_then(|rotation| rotation.replaced);
     let has_restored_root = journal::last_restore(view)?.is_some_and(|restore| {
-        former.is_some() || rotation.is_none_or(|rotation| rotation.began_at <= restore.at)
+        rotation.is_none_or(|rotation| rotation.replaced.is_some() || rotation.began_at <= restore.at)
     });
-    for IssuerCert { root_id, .. } in issuer_certs(view, &issuer.key_hash, UnixTime::default())? {
-        if trusted(&root_id).is_some_and(|root| root.is_offline() && Some(root.key_hash) == former)
-            || above_undone(view, &root_id)?.is_some_and(|above| trusted(&above).is_some())
-            || (has_restored_root && find(&root_id).is_none())
+    for id in root_ids {
+        if above_undone(view, id)?.is_some_and(|above| find(&above).is_some_and(|root| root.active))
+            || (has_restored_root && find(id).is_none())
         {
             return Ok(true);
         }

@@ -92,7 +92,7 @@ pub(crate) enum Task {
     TakeOffline,
     /// Make a backup.
     Backup,
-    /// Destroy the backups that have stolen keys.
+    /// Destroy the backups that have stolen keys, or the key of an undone root.
     OldBackups,
     /// Have the company revoke the signatures that no chain needs.
     RevokeSignatures,

@@ -71,7 +71,7 @@ fn account(world: &mut World, number: u8) -> AccountId {
     }
 }
 
-fn is_open(world: &World, task: &Task) -> bool {
+pub(super) fn is_open(world: &World, task: &Task) -> bool {
     read::open_tasks(&world.store).unwrap().iter().any(|open| open.task == *task)
 }
 

@@ -280,12 +280,6 @@ fn notes(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
             );
             add("to finish now and break them: certus cluster root rotate --finish --force");
         }
-        Step::Undo => {
-            add("destroy any file with the undone root's key: other programs still accept what it signs");
-            add(
-                "while the root is offline, new certificates for services may still lead through the undone one. To end that: certus cluster root bring-online",
-            );
-        }
         Step::Compromised if reply.key_uri.is_empty() && !reply.former_key_uri.is_empty() => add(
             "the new root's key is in the managers' files; move to a token again: certus cluster root rotate --new-root-key URI",
         ),

@@ -4,10 +4,12 @@ use std::path::Path;
 
 use certus_node::system_clock;
 use serde_json::Value;
+use test_requirements::has_program;
 
 use super::{status, until_green, works};
 use crate::support::cluster::{Group, Place};
 use crate::support::harness::{World, until};
+use crate::support::openssl::openssl;
 
 fn names(report: &Value) -> Vec<&str> {
     report["steps"].as_array().unwrap().iter().map(|step| step["name"].as_str().unwrap()).collect()
@@ -139,6 +141,48 @@ fn with_an_offline_root_the_steps_bring_its_key_online_and_take_it_away_again() 
     works(&group.world, "ann");
 }
 
+/// The managers had the key of the undone root, although the one that signs was offline all the time.
+#[test]
+fn i10_the_steps_after_a_theft_end_the_key_of_an_undone_root() {
+    if !has_program("openssl") {
+        return;
+    }
+    let mut group = Group::of_three();
+    let world = &group.world;
+    world.write_secret("pass", "correct horse");
+    works(world, "before");
+    let with_key = |line: &str| world.line(&format!("cluster {line} --passphrase-file pass")).ok();
+    with_key("root take-offline root.key --data-dir m1");
+    world.line("cluster bundle --output ca.crt").ok();
+    with_key("root rotate --root-key root.key");
+    works(world, "meanwhile");
+    with_key("backup meanwhile.backup --data-dir m1");
+    with_key("root take-offline undone.key --data-dir m1");
+    let undone = world.line("cluster root rotate --undo --json").ok().json();
+    assert_eq!(names(&undone), ["root-files", "urls", "backup", "old-backups"]);
+
+    let chain = std::fs::read_to_string(world.path("meanwhile.crt")).unwrap();
+    world.write("cross.crt", &chain[chain.rfind("-----BEGIN").unwrap()..]);
+    let forge =
+        "req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -keyout forged.key -subj /CN=forged";
+    let sign = "x509 -req -CA cross.crt -CAkey undone.key -passin file:pass -out forged.crt";
+    world.shell(&format!("openssl {forge} | openssl {sign}")).ok();
+    let is_accepted =
+        |world: &World| openssl(world, "verify -CAfile ca.crt -untrusted cross.crt forged.crt").0;
+    assert!(is_accepted(world));
+
+    for name in ["before", "meanwhile"] {
+        world.line(&format!("cert revoke {name}.crt")).ok();
+    }
+    steal_m3(&mut group);
+    let taken = follow(&mut group, "");
+    assert_eq!(taken[..2], ["check-managers", "replace-root"]);
+    assert!(taken.contains(&"root-offline".to_owned()), "{taken:?}");
+    assert!(!is_accepted(&group.world));
+    group.voters(3);
+    works(&group.world, "ann");
+}
+
 #[test]
 fn the_steps_lead_from_a_recovery_and_from_a_restore_to_green() {
     let mut group = Group::of_three();
@@ -174,7 +218,7 @@ fn the_steps_follow_a_rotation_and_only_admins_end_one() {
     let rotated = world.line("cluster root rotate --json").ok().json();
     assert_eq!(names(&rotated), ["root-files", "backup", "finish"]);
     world.line("cluster root rotate --undo").ok();
-    assert_eq!(names(&status(&world)), ["root-files", "urls"]);
+    assert_eq!(names(&status(&world)), ["root-files", "urls", "old-backups"]);
 
     let rotated = world.line("cluster root rotate --compromised --yes").ok();
     assert!(

@@ -1,0 +1,118 @@
+//! The steps after a manager's theft, if the managers had the key of a root that no longer signs.
+
+use certus_pki::Feature;
+
+use super::journal::{give_back, lose, run};
+use super::lost_issuers::is_open;
+use super::root_rotation::rotation;
+use super::rules::world;
+use crate::record::Task;
+use crate::tests::{World, manager, operator, secret};
+use crate::{Command, LifeCycleCommand, RotateRoot, read};
+
+/// Returns a cluster with a second manager.
+fn pair() -> World {
+    let mut world = world();
+    run(&mut world, Command::SetManagerAddress { node: manager("m1"), address: "m1:7443".to_owned() });
+    world.join_manager(1);
+    let (issuer, _) = world.fresh_issuer("m2");
+    let features = Feature::KNOWN.iter().map(|feature| feature.name().to_owned()).collect();
+    let registration = world.registration("m2", &issuer);
+    run(&mut world, Command::RegisterManagerWithFeatures { registration, features });
+    world
+}
+
+fn signing(world: &World) -> crate::RootRecord {
+    read::signing_root(&world.store).unwrap().unwrap()
+}
+
+fn take_offline(world: &mut World) {
+    run(world, Command::TakeRootOffline { root: signing(world).key_hash, by: operator() });
+}
+
+fn rotate(world: &mut World) {
+    let (.., rotate) = rotation(world, true);
+    run(world, Command::RotateRoot(RotateRoot { has_new_data_key: signing(world).is_offline(), ..rotate }));
+}
+
+fn undo(world: &mut World) {
+    run(world, Command::UndoRootRotation { signing: signing(world).key_hash, by: operator() });
+}
+
+fn finish(world: &mut World) {
+    run(world, Command::FinishRootRotation { signing: signing(world).key_hash, by: operator() });
+}
+
+fn report(world: &mut World) {
+    let node = manager("m2");
+    // A restore has removed it.
+    if read::manager(&world.store, &node).unwrap().is_some() {
+        run(world, Command::RemoveManager { node: node.clone(), compromised: true, by: operator() });
+    }
+    let cert = read::node(&world.store, &operator()).unwrap().unwrap().newest;
+    run(world, LifeCycleCommand::ReportCompromise { node, salt: secret(9), cert, by: operator() });
+}
+
+/// Applies `events` to a cluster with an offline root.
+fn after(events: &[fn(&mut World)]) -> World {
+    let mut world = pair();
+    take_offline(&mut world);
+    events.iter().for_each(|event| event(&mut world));
+    world
+}
+
+#[test]
+fn i10_a_theft_asks_for_a_new_root_if_a_rotation_was_undone() {
+    assert!(is_open(&after(&[rotate, undo, report]), &Task::ReplaceRoot));
+    assert!(is_open(&after(&[rotate, report, undo]), &Task::ReplaceRoot));
+    assert!(is_open(&after(&[rotate, take_offline, report, undo]), &Task::ReplaceRoot));
+    assert!(is_open(&after(&[rotate, undo, rotate, take_offline, report]), &Task::ReplaceRoot));
+}
+
+#[test]
+fn a_theft_leaves_the_judgement_to_an_admin_if_no_trusted_root_leads_to_an_undone_one() {
+    for world in [after(&[report]), after(&[rotate, undo, rotate, finish, take_offline, report])] {
+        assert!(is_open(&world, &Task::JudgeRoot) && !is_open(&world, &Task::ReplaceRoot));
+    }
+}
+
+#[test]
+fn i10_a_theft_asks_for_a_new_root_if_a_restore_has_lost_one() {
+    for (was_reported, is_worker_late) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut world = after(&[]);
+        let backup = world.store.clone();
+        rotate(&mut world);
+        take_offline(&mut world);
+        if was_reported {
+            report(&mut world);
+        }
+        let mut kept = lose(&mut world, &backup);
+        if is_worker_late {
+            kept.reverse();
+        } else {
+            give_back(&mut world, &kept);
+        }
+        if !was_reported {
+            assert!(!is_open(&world, &Task::ReplaceRoot));
+            report(&mut world);
+        }
+        give_back(&mut world, &kept);
+        assert!(is_open(&world, &Task::ReplaceRoot), "{was_reported} {is_worker_late}");
+    }
+}
+
+/// Neither an undone nor a planned rotation keeps the thief of the former root's key from other programs.
+#[test]
+fn i10_a_theft_that_returns_after_a_planned_rotation_still_ends_the_former_root() {
+    for (end, task) in [(undo as fn(&mut World), Task::ReplaceRoot), (finish, Task::RootFiles)] {
+        let mut world = pair();
+        let backup = world.store.clone();
+        report(&mut world);
+        let kept = lose(&mut world, &backup);
+        rotate(&mut world);
+        end(&mut world);
+        give_back(&mut world, &kept);
+        let open = read::open_tasks(&world.store).unwrap();
+        assert!(open.iter().any(|open| open.task == task && !open.cause.is_planned()), "{open:?}");
+    }
+}
