@@ -51,7 +51,9 @@ pub(crate) use credential::terms_and_names;
 pub use credential::{AnyToken, Permit, grant_to_admit, handed_over_to, open_tokens, permits, terms};
 pub(crate) use credential::{grant_of, origin, suspended_accounts, suspended_since};
 pub use crl::{ListingCa, active_issuers, issuer_chain, listing_cas};
-pub(crate) use crl::{above_undone, chain_root, former_roots, has_stray_root, has_unlisted_chain};
+pub(crate) use crl::{
+    above_undone, chain_root, former_roots, has_stray_root, has_unlisted_chain, theft_below_former_root,
+};
 pub(crate) use dependents::{active_parent, dependent_ids, dependents, workload_permit};
 pub use dependents::{dependents_end, has_lost_right, workload_rules};
 pub use holder::{Successor, successor};

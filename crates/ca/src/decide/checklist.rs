@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use certus_pki::{Feature, Grant, NodeId, Reason, Role, SpiffeId, UnixTime};
+use certus_pki::{Feature, Grant, NodeId, Reason, Role, Sha256, SpiffeId, UnixTime};
 
 use super::{ChangeSet, withdraw};
 use crate::command::{Command, LifeCycleCommand, Reply, RotateRoot};
@@ -21,7 +21,7 @@ pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Re
     match command {
         Command::RotateRoot(rotate) => root_replaced(change_set, rotate, reply),
         Command::FinishRootRotation { signing, .. } => {
-            open(change_set, &Cause::Rotation(*signing), [Task::Backup, Task::RevokeSignatures])
+            rotation_finished(change_set, &Cause::Rotation(*signing))
         }
         Command::UndoRootRotation { signing, .. } => rotation_undone(change_set, &Cause::Rotation(*signing)),
         Command::TakeRootOffline { .. } => close(change_set, |open| open.task == Task::TakeOffline),
@@ -131,19 +131,31 @@ pub(super) fn withdrawal_returned(
         Withdrawal::Issuer { .. } => Cause::Restore,
         Withdrawal::Signature { .. }
         | Withdrawal::SignaturesRemoved { .. }
-        | Withdrawal::SignatureRevoked { .. }
-        | Withdrawal::RootEnded { .. } => {
+        | Withdrawal::SignatureRevoked { .. } => {
             return open(change_set, &Cause::Restore, [Task::RevokeSignatures]);
         }
-        Withdrawal::Signed { .. } => return lost_root_returned(change_set, lost_at),
+        Withdrawal::RootEnded { root, .. } => {
+            root_returned(change_set, root)?;
+            return open(change_set, &Cause::Restore, [Task::RevokeSignatures]);
+        }
+        Withdrawal::Root { signing } => return root_returned(change_set, signing),
+        Withdrawal::Signed { .. } => return issuer_returned(change_set, lost_at),
         _ => return Ok(()),
     };
     let had_root_key = matches!(withdrawal, Withdrawal::Issuer { had_root_key: true, .. });
     theft_before_restore(change_set, cause, lost_at, had_root_key)
 }
 
-/// Asks for a new root if a node tells of a lost one only after a manager's theft was reported.
-fn lost_root_returned(change_set: &mut ChangeSet<'_>, lost_at: UnixTime) -> Result<(), Abort> {
+/// A root that a restore has lost leaves the tasks of an undone one.
+fn root_returned(change_set: &mut ChangeSet<'_>, root: &Sha256) -> Result<(), Abort> {
+    match read::root(change_set.view, root)? {
+        Some(_) => Ok(()),
+        None => open(change_set, &Cause::Rotation(*root), AFTER_STRAY_ROOT),
+    }
+}
+
+/// Asks for a new root if an issuer shows a lost one only after a manager's theft was reported.
+fn issuer_returned(change_set: &mut ChangeSet<'_>, lost_at: UnixTime) -> Result<(), Abort> {
     let view = change_set.view;
     let has_theft = read::incidents(view)?.iter().any(|one| one.is_of_manager() && one.at >= lost_at)
         || read::journal::last_restore(view)?.is_some_and(|restore| restore.salted.is_some());
@@ -268,7 +280,14 @@ fn root_replaced(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot, reply: &Re
     open(change_set, &Cause::Root, tasks)
 }
 
-/// Programs and URLs may have got the undone root, and backups have its key.
+/// Programs that were given both roots must drop the former one if it has a stolen manager's issuers.
+fn rotation_finished(change_set: &mut ChangeSet<'_>, cause: &Cause) -> Result<(), Abort> {
+    if let Some(theft) = read::theft_below_former_root(change_set.view, change_set.at)? {
+        open(change_set, &theft, [Task::RootFiles])?;
+    }
+    open(change_set, cause, [Task::Backup, Task::RevokeSignatures])
+}
+
 fn rotation_undone(change_set: &mut ChangeSet<'_>, cause: &Cause) -> Result<(), Abort> {
     let view = change_set.view;
     // The undo does not end the root that a thief may have.
@@ -278,7 +297,7 @@ fn rotation_undone(change_set: &mut ChangeSet<'_>, cause: &Cause) -> Result<(), 
     close(change_set, |open| open.cause == *cause)?;
     let began_at = read::root_rotation(view)?.map(|rotation| rotation.began_at);
     let backup = (read::last_backup(view)? >= began_at).then_some(Task::Backup);
-    open(change_set, cause, [Task::RootFiles, Task::Urls, Task::OldBackups].into_iter().chain(backup))
+    open(change_set, cause, AFTER_STRAY_ROOT.into_iter().chain(backup))
 }
 
 /// If a task needed the root's key, that goes offline again afterwards.
@@ -350,6 +369,9 @@ fn close(change_set: &mut ChangeSet<'_>, is_done: impl Fn(&OpenTask) -> bool) ->
 fn row_of(open: &OpenTask) -> Vec<u8> {
     [META_TASK, open.task.name().as_bytes(), &[b'/', open.cause.is_planned().into()]].concat()
 }
+
+/// Programs and URLs may have got an undone or lost root, and backups have its key.
+const AFTER_STRAY_ROOT: [Task; 3] = [Task::RootFiles, Task::Urls, Task::OldBackups];
 
 /// The most operators that a task names.
 const NAMED_MAX: usize = 20;

@@ -3,8 +3,9 @@
 //! A step follows from an open task, or from the state itself. The status, the dashboard and each event print this list.
 
 mod company;
+mod tasks;
 
-use certus_pki::UnixTime;
+use certus_pki::{Root, Sha256, UnixTime};
 
 use super::outstanding::Outstanding;
 use crate::read::company::CompanyState;
@@ -74,6 +75,8 @@ pub fn checklist(
         company: company.map(|company| company.state),
         unneeded,
         has_stray_root: read::has_stray_root(view)?,
+        is_restored: journal::last_restore(view)?.is_some(),
+        trusted: read::trusted_roots(view)?.roots.iter().map(Root::key_hash).collect(),
         steps: Vec::new(),
     };
     // The intruder is shut out first. Then what is down comes back, and the cluster regains its strength.
@@ -85,6 +88,11 @@ pub fn checklist(
     // A confirmed rule would serve the intruder's nodes too.
     list.add_tasks(|task| *task == Task::Review);
     list.add_confirmations(outstanding);
+    // Programs get their roots after a rotation that cannot wait.
+    let is_undone = list.add_undo()?;
+    if let Some(theft) = read::theft_below_former_root(view, now)?.filter(|_| !is_undone) {
+        list.add_rotation(outstanding, Some(theft));
+    }
     list.add_tasks(|task| matches!(task, Task::RootFiles | Task::Urls));
     list.add_request()?;
     list.add_services(outstanding);
@@ -98,7 +106,9 @@ pub fn checklist(
     list.add_tasks(|task| *task == Task::OldBackups);
     // These may wait for weeks.
     list.add_revocation(true)?;
-    list.add_rotation(outstanding);
+    if !is_undone {
+        list.add_rotation(outstanding, None);
+    }
     Ok(list.steps)
 }
 
@@ -115,6 +125,9 @@ struct List<'a> {
     /// The signatures that the company should revoke, each with true if its root was stolen.
     unneeded: Vec<(RootSignature, bool)>,
     has_stray_root: bool,
+    is_restored: bool,
+    /// The keys of the trusted roots.
+    trusted: Vec<Sha256>,
     steps: Vec<Step>,
 }
 
@@ -251,7 +264,20 @@ impl List<'_> {
         }
     }
 
-    fn add_rotation(&mut self, outstanding: &Outstanding) {
+    /// Adds the step for a rotation whose undo a restore has lost. Returns true if there is one.
+    fn add_undo(&mut self) -> Result<bool, StoreError> {
+        let rotation = read::root_rotation(self.view)?.filter(|rotation| rotation.replaced.is_some());
+        let returned = journal::returned_roots(self.view)?;
+        let is_undone = rotation.is_some_and(|rotation| returned.contains(&(rotation.signing, false)));
+        if is_undone {
+            let text = "undo the rotation again: the backup is from before its undo";
+            self.add("undo", text, &["certus cluster root rotate --undo"]);
+        }
+        Ok(is_undone)
+    }
+
+    /// Adds the step that finishes a rotation. After a `theft` it cannot wait.
+    fn add_rotation(&mut self, outstanding: &Outstanding, theft: Option<Cause>) {
         let Some(finish_at) = outstanding.finish_at else { return };
         let mut waits_for = Vec::from_iter(outstanding.finish_waits_for.iter().map(read::Holder::name));
         waits_for.sort();
@@ -262,154 +288,18 @@ impl List<'_> {
             false => format!("renew what is below the former root ({}), then ", named(&waits_for)),
         };
         let undo = if self.company == Some(CompanyState::Signed) { "" } else { ". --undo takes it back" };
-        let text = format!(
-            "{after}{renew}finish the rotation, or wait until it finishes by itself after {finish_at}{undo}"
-        );
+        let when = match theft {
+            Some(_) => {
+                ": other programs accept the distrusted issuers below the former root, whose list cannot grow"
+                    .to_owned()
+            }
+            None => format!(", or wait until it finishes by itself after {finish_at}{undo}"),
+        };
+        let text = format!("{after}{renew}finish the rotation{when}");
         if let Some(step) = self.add("finish", text, &["certus cluster root rotate --finish"]) {
-            step.is_planned = true;
+            step.is_planned = theft.is_none();
+            step.cause = theft;
         }
-    }
-
-    /// Returns the text and the commands of a task.
-    fn describe(&self, task: &Task, cause: &Cause) -> (String, Vec<String>) {
-        let in_token = self.circumstances.is_root_in_token;
-        let replace_root = match in_token {
-            true => "certus cluster root rotate --compromised --yes --new-root-key URI --data-dir DIR",
-            false => "certus cluster root rotate --compromised --yes",
-        };
-        let step = |text: &str, command: &str| {
-            (text.to_owned(), Vec::from_iter(Some(command.to_owned()).filter(|one| !one.is_empty())))
-        };
-        match task {
-            Task::StopLost(ids) => step(
-                &format!(
-                    "keep the lost managers ({}) from starting with their old data: delete it, or run `systemctl disable --now certus-manager` there. Leave one that has joined anew as it is. Report a stolen one: certus manager remove ID --compromised",
-                    named(ids)
-                ),
-                "",
-            ),
-            Task::CheckManagers => step(
-                &format!(
-                    "check that you know each manager ({}). Remove any other: certus manager remove ID --compromised",
-                    named(&self.managers)
-                ),
-                "certus manager list",
-            ),
-            Task::ReplaceRoot if self.has_stray_root => step(
-                "replace the root, even if its key was offline: the intruder may have the key from an undone or lost rotation, and other programs accept that too",
-                replace_root,
-            ),
-            Task::ReplaceRoot => step("replace the root: the intruder may have its key", replace_root),
-            Task::JudgeRoot => step(
-                &format!(
-                    "decide whether the intruder can have the root's key: yes if the theft can have begun before the key went offline, or if the stolen manager was down at that time. Tick this off only if not. Otherwise run: {replace_root}"
-                ),
-                "",
-            ),
-            Task::SignList => step(
-                "on a manager's machine, bring the root's key online: it signs the issuers of new managers, and the list that tells other programs of distrusted ones",
-                if in_token {
-                    "certus cluster root bring-online URI --data-dir DIR"
-                } else {
-                    "certus cluster root bring-online FILE --data-dir DIR"
-                },
-            ),
-            Task::Review => (
-                "look for nodes, certificates, names in tokens, settings and ended blocks that the intruder has made; PERIOD, such as 3d, goes back to the intrusion. End them: certus node remove NODE, certus cert revoke SERIAL, certus token set ID --remove-san NAME, certus cluster set, certus block add NAME".to_owned(),
-                vec!["certus node list".to_owned(), "certus cluster audit --all --since PERIOD".to_owned()],
-            ),
-            Task::RepeatLost => step(
-                "repeat the changes that were lost: rules, workloads, names, tokens and ACME accounts, and each withdrawal that no node has returned. Your --audit-log has them",
-                "certus approve --restored --dry-run",
-            ),
-            Task::RepeatMistimed => (
-                "repeat what you did while the clocks were ahead: tokens and certificates by hand from then are useless, and tokens that seemed to have expired stay closed. Nodes that are `untrusted` are refused until they have connected and renewed".to_owned(),
-                vec!["certus cluster audit --all --since PERIOD".to_owned(), "certus node list".to_owned()],
-            ),
-            Task::RevokeSignatures => step(&self.revocation_text(cause), ""),
-            Task::RootFiles if cause.is_planned() && self.company.is_some() => step(
-                "give the current roots to the other programs that have neither the company's root nor a file that a worker keeps. No chain leads to a former root once the company has signed a new one",
-                "certus cluster bundle --output ca.crt --force",
-            ),
-            Task::RootFiles if cause.is_planned() => step(
-                "give the current roots to the other programs whose file no worker keeps. After a planned rotation, they have time until the former root expires",
-                "certus cluster bundle --output ca.crt --force",
-            ),
-            Task::RootFiles => step(
-                "give the current root to the other programs whose file no worker keeps, and to each ConfigMap certus-root that the managers do not publish. Until then an intruder can deceive them",
-                "certus cluster bundle --output ca.crt --force",
-            ),
-            Task::Urls => step(
-                "a URL with the pin of an ended root no longer works: give CI jobs and machines with --oidc the current one, which `certus cluster status` prints",
-                "",
-            ),
-            Task::Pods => step(
-                "restart the pods with a podCertificate, which may be refused: kubectl delete pod -n NAMESPACE NAME",
-                "",
-            ),
-            Task::Rejoin { id, address } => (
-                format!(
-                    "let a manager join in place of {id}. Run the second command on its machine, with an empty data directory"
-                ),
-                vec![
-                    format!(
-                        "(umask 077; certus token create --role manager --id {id} --replace > {id}.token)"
-                    ),
-                    format!(
-                        "certus manager join --manager {} --token-file {id}.token --data-dir DIR --listen {}",
-                        self.address,
-                        listen_of(address)
-                    ),
-                ],
-            ),
-            Task::Operators(ids) => step(
-                &format!(
-                    "the other operators were revoked ({}). Each real one runs `certus login URL --force --id NEW-ID` with the URL of `certus cluster status`, and you approve it: certus approve CODE --grant GRANT. Those with --sso or --oidc only log in again, once their rule is confirmed",
-                    named(ids)
-                ),
-                "",
-            ),
-            Task::Tokens => step(
-                "tokens were closed. Create those again that you still need: certus token create",
-                "",
-            ),
-            Task::Webhook => step(
-                "the intruder knows the webhook's URL and secret, or has set them: make the receiver refuse both, and write the new URL to FILE",
-                "certus cluster set --notify-file FILE",
-            ),
-            Task::TakeOffline => step(
-                "on a manager's machine, take the root's key offline again",
-                if in_token {
-                    "certus cluster root take-offline --data-dir DIR"
-                } else {
-                    "certus cluster root take-offline FILE --data-dir DIR"
-                },
-            ),
-            Task::Backup => step(
-                match cause {
-                    Cause::Rotation(_) => {
-                        "on a manager's machine, make a backup: an older one can restore another root"
-                    }
-                    _ => "on a manager's machine, make a backup. One from before the steps above does not count",
-                },
-                "certus cluster backup FILE --data-dir DIR",
-            ),
-            Task::OldBackups if cause.is_planned() => step(
-                &format!(
-                    "destroy the undone root's key: the backups from during its rotation, and any copy in a file or a PKCS#11 token. Other programs still accept what it signs. If somebody may have it, run: {replace_root}"
-                ),
-                "",
-            ),
-            Task::OldBackups => step("destroy the backups from before this incident: they restore the stolen keys", ""),
-        }
-    }
-}
-
-/// Returns the arguments of `--listen` for a manager that had this advertised address.
-fn listen_of(address: &str) -> String {
-    match address.parse::<core::net::SocketAddr>() {
-        Ok(_) => address.to_owned(),
-        Err(_) => format!("IP:PORT --advertise {address}"),
     }
 }
 

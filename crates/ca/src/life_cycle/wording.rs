@@ -176,7 +176,7 @@ fn describe_verifier(outcome: Outcome) -> Description {
         Outcome::NeedsNewRoot => (
             "accept the distrusted issuers below an undone, lost or offline former root: its list cannot grow",
             Some(
-                "replace the root if the status has that step (certus cluster root rotate --compromised), or else finish the rotation (--finish). Then give other programs the new root: certus cluster bundle --output ca.crt --force",
+                "take the step replace-root or finish of certus cluster status, then give other programs the new root: certus cluster bundle --output ca.crt --force",
             ),
         ),
         Outcome::RootOffline => (

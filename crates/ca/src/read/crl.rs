@@ -12,7 +12,7 @@ use super::{
     signing_root, trusted_roots,
 };
 use crate::limits::LISTED_AFTER_EXPIRY;
-use crate::record::{ChainRoot, IssuerCert, RootRecord};
+use crate::record::{Cause, ChainRoot, IssuerCert, RootRecord, Task};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_ISSUER_CERT, decode, get, key, walk_meta};
 
@@ -209,6 +209,25 @@ pub(crate) fn has_unlisted_chain(view: &dyn View, issuer: &IssuerView) -> Result
     let certs = issuer_certs(view, &issuer.key_hash, UnixTime::default())?;
     let signers = BTreeSet::from_iter(certs.into_iter().map(|cert| cert.root_id));
     Ok(offline.is_some_and(|root| signers.contains(&root)) || is_any_stray(view, &signers)?)
+}
+
+/// Returns the theft whose issuers other programs accept until an unfinished rotation ends, because no CRL can name them.
+pub(crate) fn theft_below_former_root(view: &dyn View, now: UnixTime) -> Result<Option<Cause>, StoreError> {
+    let Some(rotation) = root_rotation(view)?.filter(|rotation| rotation.replaced.is_some()) else {
+        return Ok(None);
+    };
+    // The former root has listed an earlier theft, unless that is still to do.
+    let is_unsigned = super::open_tasks(view)?.iter().any(|open| open.task == Task::SignList);
+    for issuer in all_issuers(view, now)? {
+        if issuer.state == IssuerState::Distrusted
+            && issuer.not_after >= now
+            && (is_unsigned || issuer.ended_at >= Some(rotation.began_at))
+            && has_unlisted_chain(view, &issuer)?
+        {
+            return Ok(Some(issuer.manager.map_or(Cause::Restore, |manager| Cause::Manager(manager.id))));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns true if a trusted root has cross-signed one that was undone, or that a restore has lost. The managers had

@@ -266,7 +266,7 @@ fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdr
         }
         Withdrawal::Account { left: Some(_), .. } => Some("after a check: certus acme confirm --unchanged-since TIME".to_owned()),
         Withdrawal::Block { target: BlockTarget::Id(node), block: Some(block) } if node.role == Role::Manager && block.reason == Reason::KeyCompromise => {
-            Some("it had the root's key, unless that was offline at the time of the theft. If you have not done so since the restore: certus cluster root rotate --compromised --yes".to_owned())
+            Some("it had a root's key, unless that was offline at the time of the theft and no rotation was undone or lost. If you have not done so since the restore: certus cluster root rotate --compromised --yes".to_owned())
         }
         Withdrawal::Token { token, is_revoked: false, .. } => {
             Some(format!("it gives only what it gave both before and after, which may be no name. To give more: certus token set {token} --san NAME"))

@@ -116,3 +116,70 @@ fn i10_a_theft_that_returns_after_a_planned_rotation_still_ends_the_former_root(
         assert!(open.iter().any(|open| open.task == task && !open.cause.is_planned()), "{open:?}");
     }
 }
+
+fn steps(world: &World) -> Vec<crate::Step> {
+    let outstanding = crate::outstanding(&world.store, &Default::default(), world.now).unwrap();
+    crate::checklist(&world.store, &outstanding, Default::default(), world.now).unwrap()
+}
+
+fn step(world: &World, name: &str) -> Option<(usize, crate::Step)> {
+    steps(world).into_iter().enumerate().find(|(_, step)| step.name == name)
+}
+
+fn tick(world: &mut World, name: &str) {
+    run(world, LifeCycleCommand::EndStep { name: name.to_owned(), skip: false, by: operator() });
+}
+
+#[test]
+fn i10_after_a_theft_during_a_rotation_programs_lose_the_offline_former_root() {
+    let mut world = after(&[rotate, take_offline, report]);
+    let place = |name| step(&world, name).unwrap().0;
+    assert!(place("finish") < place("root-files"));
+    tick(&mut world, "root-files");
+    finish(&mut world);
+    assert!(!step(&world, "root-files").unwrap().1.is_planned);
+
+    let mut world = after(&[rotate]);
+    assert!(step(&world, "finish").unwrap().1.is_planned);
+    tick(&mut world, "root-files");
+    finish(&mut world);
+    assert_eq!(step(&world, "root-files"), None);
+}
+
+#[test]
+fn a_restore_that_loses_an_undo_asks_for_it_again() {
+    let mut world = after(&[rotate]);
+    let backup = world.store.clone();
+    undo(&mut world);
+    let kept = lose(&mut world, &backup);
+    give_back(&mut world, &kept);
+    assert!(step(&world, "undo").is_some() && step(&world, "finish").is_none());
+    undo(&mut world);
+    assert_eq!(step(&world, "undo"), None);
+}
+
+#[test]
+fn a_lost_root_leaves_the_steps_of_an_undone_one() {
+    for end in [finish, undo, take_offline] {
+        let mut world = after(&[]);
+        let backup = world.store.clone();
+        rotate(&mut world);
+        end(&mut world);
+        let kept = lose(&mut world, &backup);
+        give_back(&mut world, &kept);
+        assert!(step(&world, "root-files").unwrap().1.text.contains("refuse the cluster"));
+        report(&mut world);
+        let text = step(&world, "old-backups").unwrap().1.text;
+        assert!(text.contains("before this incident") && text.contains("lost rotation"), "{text}");
+    }
+}
+
+#[test]
+fn i10_the_judgement_after_a_restore_asks_about_a_rotation_that_no_worker_has_seen() {
+    let mut world = after(&[]);
+    let backup = world.store.clone();
+    rotate(&mut world);
+    lose(&mut world, &backup);
+    report(&mut world);
+    assert!(step(&world, "judge-root").unwrap().1.text.contains("lost a rotation"));
+}

@@ -380,7 +380,7 @@ fn replaced_root_text(replaced: RootReplaced, has_rotation_ended: bool) -> &'sta
              run `certus cluster root rotate`"
         }
         RootReplaced::NodesRefuse => {
-            "older than the cluster's last one, and nodes refuse it. Replace it again, and let each node that stays away join again"
+            "older than the cluster's last one, and nodes refuse it. Replace it again, with --compromised if it was stolen, and let each node that stays away join again"
         }
     }
 }
