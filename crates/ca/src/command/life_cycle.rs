@@ -418,6 +418,11 @@ pub enum LifeCycleCommand {
         /// The restored manager.
         by: SpiffeId,
     },
+    /// Records that the restored root may have been replaced as stolen. Nodes cannot report that: they refuse the manager.
+    DoubtRoot {
+        /// The restored manager.
+        by: SpiffeId,
+    },
     /// Makes the last restore a drill.
     BeginDrill {
         /// The restored manager.
@@ -476,7 +481,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::MarkUnconfirmed { .. }
             | LifeCycleCommand::BeginDrill { .. } => Some(Feature::Journal),
             LifeCycleCommand::SetTimeBack { .. } => Some(Feature::TimeCorrection),
-            LifeCycleCommand::EndStep { .. } => Some(Feature::Checklist),
+            LifeCycleCommand::EndStep { .. } | LifeCycleCommand::DoubtRoot { .. } => Some(Feature::Checklist),
             LifeCycleCommand::HandOver { .. } => Some(Feature::HandOver),
             LifeCycleCommand::RecordLogin { .. }
             | LifeCycleCommand::RecordNameSource { .. }
@@ -535,6 +540,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::HoldOperators { by, .. }
             | LifeCycleCommand::MarkUnconfirmed { by, .. }
             | LifeCycleCommand::BeginDrill { by }
+            | LifeCycleCommand::DoubtRoot { by }
             | LifeCycleCommand::SetTimeBack { by, .. }
             | LifeCycleCommand::EndStep { by, .. }
             | LifeCycleCommand::FinishSoon { by, .. } => by,

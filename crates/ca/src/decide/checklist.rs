@@ -37,6 +37,12 @@ pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Re
             LifeCycleCommand::SetRootSignature { .. } | LifeCycleCommand::ExpireSignatures { .. } => {
                 open(change_set, &Cause::Signature, [Task::RevokeSignatures])
             }
+            // It may have recorded withdrawals that the last backup lacks.
+            LifeCycleCommand::ApproveRestore { .. } => {
+                let restore = read::journal::last_restore(change_set.view)?;
+                open(change_set, &Cause::Restore, restore.filter(|one| !one.is_drill).map(|_| Task::Backup))
+            }
+            LifeCycleCommand::DoubtRoot { .. } => open(change_set, &Cause::Restore, [Task::ReplaceRoot]),
             LifeCycleCommand::BeginDrill { .. } => close(change_set, |_| true),
             LifeCycleCommand::RecordBackup { .. } => backup_made(change_set),
             LifeCycleCommand::SetTimeBack { .. } => {
@@ -61,7 +67,18 @@ pub(super) fn manager_compromised(
     tasks.extend(operators(change_set, compromise.operators.iter())?);
     tasks.extend((compromise.tokens > 0).then_some(Task::Tokens));
     tasks.extend(pods(change_set)?);
-    open(change_set, &Cause::Manager(node.id.clone()), tasks)
+    let cause = Cause::Manager(node.id.clone());
+    lost_workers(change_set, &cause)?;
+    open(change_set, &cause, tasks)
+}
+
+/// Opens the task for the workers that a distrust keeps from returning their journals. The managers know one only while it
+/// calls, and its thief could call in any name.
+pub(super) fn lost_workers(change_set: &mut ChangeSet<'_>, cause: &Cause) -> Result<(), Abort> {
+    let (now, lifetime) = (change_set.at, change_set.cluster.longest_lifetime());
+    let restore = read::journal::last_restore(change_set.view)?;
+    let is_recent = restore.is_some_and(|restore| !restore.is_drill && now <= restore.at.plus(lifetime));
+    open(change_set, cause, is_recent.then_some(Task::LostWorkers))
 }
 
 /// Opens the tasks after the compromise of an operator, who has given rights to `traced`. Their revocations are in `change_set`.

@@ -106,6 +106,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::MarkUnconfirmed { after, since, .. } => {
             restored::mark_unconfirmed(change_set, *after, *since, by)?
         }
+        LifeCycleCommand::DoubtRoot { .. } => change_set.require_manager(by).map(drop)?,
         LifeCycleCommand::BeginDrill { .. } => restored::begin_drill(change_set, by)?,
         LifeCycleCommand::SetTimeBack { from, .. } => clock::set_back(change_set, *from, by)?,
         LifeCycleCommand::EndStep { name, skip, .. } => checklist::end(change_set, name, *skip, by)?,
@@ -259,6 +260,7 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::HoldOperators { except, .. } => LifeCycleEvent::OperatorsHeld { except: except.clone() },
         Command::MarkUnconfirmed { after, since, .. } => LifeCycleEvent::DataUnconfirmed { after, since },
         Command::BeginDrill { .. } => LifeCycleEvent::DrillBegun,
+        Command::DoubtRoot { .. } => LifeCycleEvent::RootDoubted,
         Command::SetTimeBack { from, .. } => LifeCycleEvent::TimeSetBack { from },
         Command::EndStep { name, skip, .. } => LifeCycleEvent::StepEnded { name, is_skipped: skip },
         Command::RecordBackup { .. } => LifeCycleEvent::BackupMade,

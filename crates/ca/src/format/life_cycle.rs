@@ -62,6 +62,7 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     98 = ConfirmKeptWithSalt { revocations, distrusted, salt, by };
     100 = SetTimeBack { from, by };
     101 = EndStep { name, skip, by };
+    102 = DoubtRoot { by };
 });
 
 /// The tags of [`LifeCycleCommand::SetTimeBack`] in a command.
@@ -116,6 +117,7 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     97 = DataUnconfirmed { after, since };
     100 = TimeSetBack { from };
     101 = StepEnded { name, is_skipped };
+    102 = RootDoubted;
 });
 
 persist_enum!(Cause, "cause of a task" {
@@ -149,6 +151,7 @@ persist_enum!(Task, "task" {
     17 = Backup;
     18 = OldBackups;
     19 = RevokeSignatures;
+    20 = LostWorkers;
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });

@@ -98,6 +98,7 @@ pub fn checklist(
     list.add_services(outstanding);
     list.add_chains(outstanding);
     list.add_tasks(|task| *task == Task::Pods);
+    list.add_tasks(|task| *task == Task::LostWorkers);
     list.add_tasks(|task| matches!(task, Task::RepeatLost | Task::RepeatMistimed));
     list.add_tasks(|task| matches!(task, Task::Rejoin { .. }));
     list.add_tasks(|task| matches!(task, Task::Operators(_) | Task::Tokens | Task::Webhook));
@@ -179,7 +180,9 @@ impl List<'_> {
                 true => {
                     "once the workers are back, approve the restore. Until then rules and ACME accounts get no certificates"
                 }
-                false => "check and record what only nodes know of the lost time",
+                false => {
+                    "check and record what only nodes know of the lost time. Follow each line `left` of the output: a refused node needs a token"
+                }
             };
             self.add("approve", text, &["certus approve --restored"]);
         }

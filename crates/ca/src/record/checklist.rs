@@ -96,6 +96,8 @@ pub(crate) enum Task {
     OldBackups,
     /// Have the company revoke the signatures that no chain needs.
     RevokeSignatures,
+    /// Let the workers join again that have only a stolen manager's certificate from the lost time.
+    LostWorkers,
 }
 
 impl Task {
@@ -121,6 +123,7 @@ impl Task {
             Task::Backup => "backup",
             Task::OldBackups => "old-backups",
             Task::RevokeSignatures => "revoke-signatures",
+            Task::LostWorkers => "lost-workers",
         };
         name.to_owned()
     }
@@ -143,6 +146,7 @@ impl Task {
                 | JudgeRoot
                 | SignList
                 | Review
+                | LostWorkers
                 | RepeatLost
                 | RepeatMistimed
                 | Webhook

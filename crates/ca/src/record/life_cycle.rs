@@ -182,6 +182,8 @@ pub enum LifeCycleEvent {
     },
     /// A restore was made a drill.
     DrillBegun,
+    /// The restoring operator's roots did not follow from the backup's by planned rotations.
+    RootDoubted,
     /// The operators of a restored backup wait for the nodes.
     OperatorsHeld {
         /// The operator who has restored it.

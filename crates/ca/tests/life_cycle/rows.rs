@@ -202,6 +202,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
             | LifeCycleCommand::HoldOperators { .. }
             | LifeCycleCommand::MarkUnconfirmed { .. }
             | LifeCycleCommand::BeginDrill { .. }
+            | LifeCycleCommand::DoubtRoot { .. }
             | LifeCycleCommand::SetNodeSubject { .. }
             | LifeCycleCommand::SetWebhook { .. }
             | LifeCycleCommand::RecordRefusal { .. }

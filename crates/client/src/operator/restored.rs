@@ -212,10 +212,15 @@ impl RestorePlan {
             || self.distrusted.keys().any(|issuer| issuer.key_hash == id.issuer)
         {
             let name = cert.node.splitn(4, '/').last().unwrap_or_default();
-            return Some(format!(
-                "its issuer is distrusted: create a token for the node. Keep a worker's data directory: it may have \
-                 withdrawals that come back only then. To give it up: certus block add {name}"
-            ));
+            return Some(match name.strip_prefix("worker/") {
+                Some(id) => format!(
+                    "its issuer is distrusted: create a token for the node (certus token create --id {id} --replace), and start it \
+                     with that and its data directory, which may have the only copy of withdrawals. To lose those: certus block add {name}"
+                ),
+                None => format!(
+                    "its issuer is distrusted: create a token for the node. To give it up: certus block add {name}"
+                ),
+            });
         }
         let refused = cert.refused.as_ref()?;
         let other = match &refused.hint {

@@ -135,7 +135,9 @@ impl Journal {
         match send_all.await {
             Ok(true) => {
                 self.is_returned = true;
-                tracing::info!("the managers were restored, and have this node's journal of withdrawals now");
+                tracing::info!(
+                    "the managers were restored, and were sent this node's journal of withdrawals. After a manager's theft it counts only once the node has joined again: keep its data directory"
+                );
             }
             Ok(false) => {}
             Err(error) => tracing::debug!(why = %error.explain(), "the journal was not returned"),

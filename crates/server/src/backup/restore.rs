@@ -69,6 +69,8 @@ pub struct RestoreOptions {
     pub is_drill: bool,
     /// The operator who restores. The others of the backup change nothing until nodes have returned their journals.
     pub operator: Option<SpiffeId>,
+    /// That operator's bundle, which may be newer than the backup.
+    pub operator_bundle: Option<certus_pki::Bundle>,
 }
 
 impl RestoreOptions {
@@ -87,6 +89,7 @@ impl RestoreOptions {
             dry_run_in: None,
             is_drill: false,
             operator: None,
+            operator_bundle: None,
         }
     }
 }

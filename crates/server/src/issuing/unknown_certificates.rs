@@ -111,6 +111,7 @@ impl UnknownCertificates {
     /// Returns the certificates that are valid, in use, and still not on record.
     pub(crate) fn list(&self, view: &dyn View, now: UnixTime) -> Result<Vec<Seen>, StoreError> {
         let all: Vec<Seen> = self.lock().values().cloned().collect();
+        let backup_at = certus_ca::journal::last_restore(view)?.map(|restore| restore.data_at);
         let mut left = Vec::new();
         for seen in all {
             // Its holder has joined again, and calls with the new certificate.
@@ -126,9 +127,14 @@ impl UnknownCertificates {
                 record.identity.role != Role::Client || seen.first_seen < record.admitted_at
             });
             let is_replaced = certus_ca::latest_cert(view, &seen.cert.node)?.is_some_and(|newest| {
-                (may_have_joined || newest.how != IssueReason::Renewed)
-                    // A worker calls, is refused and joins within one second. One that goes on calling is listed again.
-                    && (seen.first_seen < newest.issued_at || seen.cert.node.role == Role::Worker)
+                let has_joined = newest.how != IssueReason::Renewed;
+                // A worker calls, is refused and joins again within one second.
+                let is_at_once = has_joined
+                    && seen.cert.node.role == Role::Worker
+                    && seen.first_seen == newest.issued_at
+                    && backup_at.is_some_and(|at| at < newest.issued_at);
+                (may_have_joined || has_joined)
+                    && (seen.first_seen < newest.issued_at || is_at_once)
                     && seen.last_seen <= newest.issued_at.plus(CALLS_UNDER_WAY)
             });
             let is_over =

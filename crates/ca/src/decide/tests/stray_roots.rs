@@ -183,3 +183,15 @@ fn i10_the_judgement_after_a_restore_asks_about_a_rotation_that_no_worker_has_se
     report(&mut world);
     assert!(step(&world, "judge-root").unwrap().1.text.contains("lost a rotation"));
 }
+
+#[test]
+fn a_backup_from_before_an_approval_does_not_count() {
+    let mut world = pair();
+    let backup = world.store.clone();
+    lose(&mut world, &backup);
+    tick(&mut world, "repeat-lost");
+    run(&mut world, LifeCycleCommand::RecordBackup { by: manager("m1") });
+    assert_eq!(step(&world, "backup"), None);
+    super::journal::approve(&mut world);
+    assert!(step(&world, "backup").is_some());
+}

@@ -28,6 +28,8 @@ fn the_encodings_have_not_changed() {
         checked("correction", &TimeCorrection { from: LATER, to: START, audit: 9 }),
         checked("end", &end_step()),
         checked("ended", &event(LifeCycleEvent::StepEnded { name: "review".to_owned(), is_skipped: true })),
+        checked("doubt", &Command::from(LifeCycleCommand::DoubtRoot { by: operator() })),
+        checked("doubted", &event(LifeCycleEvent::RootDoubted)),
     ];
     let causes = [
         Cause::Manager(id("m3")),
@@ -57,6 +59,7 @@ fn the_encodings_have_not_changed() {
         Task::TakeOffline,
         Task::Backup,
         Task::OldBackups,
+        Task::LostWorkers,
     ];
     let open = tasks.into_iter().zip(causes.into_iter().cycle());
     today.extend(open.map(|(task, cause)| checked(&task.name(), &OpenTask { task, cause, since: START })));

@@ -53,6 +53,10 @@ impl List<'_> {
                 "look for nodes, certificates, names in tokens, settings and ended blocks that the intruder has made; PERIOD, such as 3d, goes back to the intrusion. End them: certus node remove NODE, certus cert revoke SERIAL, certus token set ID --remove-san NAME, certus cluster set, certus block add NAME".to_owned(),
                 vec!["certus node list".to_owned(), "certus cluster audit --all --since PERIOD".to_owned()],
             ),
+            Task::LostWorkers => step(
+                "start each worker that the stolen manager has signed in the lost time with a new token and its data directory: certus token create --id ID --replace. Include those that are off, expired or waiting for approval. The managers may not know them, and they may have the only copy of withdrawals. For one that stays away, repeat these from your --audit-log",
+                "certus approve --restored --dry-run",
+            ),
             Task::RepeatLost => step(
                 "repeat the changes that were lost: rules, workloads, names, tokens and ACME accounts, and each withdrawal that no node has returned. Your --audit-log has them. Begin with each theft of a manager or the root, which nodes may be unable to report: certus manager remove ID --compromised, certus cluster root rotate --compromised",
                 "certus approve --restored --dry-run",

@@ -93,6 +93,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     // An operator's machine may know more than the backup. Without an identity there, nothing is known.
     let own = context.home().ok().and_then(|home| home.identity().ok().flatten());
     options.operator = own.as_ref().map(|own| own.identity.clone());
+    options.operator_bundle = own.as_ref().map(|own| own.bundle.clone());
     let begin = Instant::now();
     let restored = backup::restore(&options, system_clock(), progress).await;
     context.terminal.progress("");

@@ -474,3 +474,20 @@ fn i10_a_rotation_that_was_undone_after_the_backup_is_named_with_the_command_tha
     world.line("cluster root rotate --undo").ok();
     assert!(!world.line("cluster status").stdout.contains("trusted again"));
 }
+
+/// Workers refuse that manager, so none can return the theft.
+#[test]
+fn i10_the_status_keeps_what_the_operator_knows_of_a_stolen_root() {
+    for (option, is_stolen) in [("--compromised --yes", true), ("", false)] {
+        let world = World::new();
+        let manager = world.manager();
+        backup(&world);
+        world.line(format!("cluster root rotate {option}").trim()).ok();
+        world.line("cluster status");
+        let _manager = lose(&world, manager, &[]);
+        world.line("cluster operators create --data-dir m1").ok();
+        let status = world.line("cluster status").stdout;
+        assert!(status.contains(". repeat-lost:"), "{status}");
+        assert_eq!(status.contains(". replace-root:"), is_stolen, "{status}");
+    }
+}

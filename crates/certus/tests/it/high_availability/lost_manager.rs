@@ -115,9 +115,13 @@ fn i10_a_worker_from_a_stolen_manager_returns_its_revocations_when_it_joins_agai
     group.world.line("cluster restore b --data-dir m1 --passphrase-file pass").ok();
     group.start("m1");
     let other = group.start_worker("web-1", &[]);
+    group.world.line("approve --restored --yes").ok();
+    group.world.line("manager remove m2 --compromised --unrecorded --yes").ok();
+    // The manager has not seen that worker, and a restart would forget it.
+    group.kill("m1");
+    group.start("m1");
     let world = &group.world;
-    world.line("approve --restored --yes").ok();
-    world.line("manager remove m2 --compromised --unrecorded --yes").ok();
+    assert!(world.line("cluster status").stdout.contains(". lost-workers:"));
     let is_accepted = || {
         world.line("cluster bundle --output roots --force").ok();
         world.line("cluster crl --output lists --force").ok();
@@ -131,7 +135,8 @@ fn i10_a_worker_from_a_stolen_manager_returns_its_revocations_when_it_joins_agai
     assert!(is_accepted());
     drop(refused);
 
-    world.token("again.token", &["--id", "late"]);
+    assert!(waiting().contains("certus token create --id late --replace"));
+    world.token("again.token", &["--id", "late", "--replace"]);
     let late = start_late(&group, &group.addresses(), "--token-file again.token");
     until("the CRL has the revocation", || !is_accepted(), || late.log());
     let files = IdentityDir::at(world.path("web-1/certs/worker-web-1"));

@@ -37,6 +37,7 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
         LifeCycleEvent::DataUnconfirmed { after, since } => {
             ("data_unconfirmed", vec![("revision", after.to_string()), ("since", since.to_string())])
         }
+        LifeCycleEvent::RootDoubted => ("root_doubted", Vec::new()),
         LifeCycleEvent::DrillBegun => ("drill_begun", Vec::new()),
         LifeCycleEvent::IssuerEnded { issuer, distrusted } => (
             if *distrusted { "issuer_distrusted" } else { "issuer_retired" },

@@ -13,6 +13,7 @@ use certus_pki::{
 };
 use certus_tls::{Identity, Snapshot};
 
+use super::replaced_root::RootReplaced;
 use super::{RestoreOptions, issuer};
 use crate::backup::records::Unconfirmed;
 use crate::backup::{Backup, BackupError};
@@ -74,6 +75,9 @@ pub(super) async fn begin(
     if had_journal && !options.is_drill {
         let except = options.operator.clone().filter(|operator| operator.cluster == by.cluster);
         commands.push(LifeCycleCommand::HoldOperators { except, by: by.clone() }.into());
+    }
+    if may_be_stolen(state, options, backup)? {
+        commands.push(LifeCycleCommand::DoubtRoot { by: by.clone() }.into());
     }
     let effects = state.preview(&commands).await.map_err(state_error)?;
     let Reply::Restored { epoch, tokens } = state.propose(&commands[0]).await.map_err(state_error)? else {
@@ -139,6 +143,22 @@ pub(super) async fn begin(
         retiring,
         effects,
     })
+}
+
+/// Returns true if the operator has later roots, and no planned rotation leads to them from those of the backup.
+fn may_be_stolen(
+    state: &ReplicatedState,
+    options: &RestoreOptions,
+    backup: &Backup,
+) -> Result<bool, BackupError> {
+    let restored = state.read(|view| certus_ca::bundle(view)).map_err(BackupError::StateError)?;
+    let epoch = Epoch { generation: backup.generation, revision: backup.revision };
+    Ok(options.operator_bundle.as_ref().zip(restored).is_some_and(|(own, restored)| {
+        !options.is_drill
+            && own.cluster() == restored.cluster()
+            && RootReplaced::find(own, epoch, restored.trusted_roots(), false, state.now())
+                == Some(RootReplaced::NodesRefuse)
+    }))
 }
 
 /// Returns the commands that distrust the issuers of these managers before any node learns of the new

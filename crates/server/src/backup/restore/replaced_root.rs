@@ -31,7 +31,7 @@ impl Restored {
 
 impl RootReplaced {
     /// Nodes go back to a former root only for a manager that has the issuer of the backup.
-    fn find(
+    pub(super) fn find(
         own: &Bundle,
         epoch: Epoch,
         trusted: &TrustedRoots,
