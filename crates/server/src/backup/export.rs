@@ -94,6 +94,8 @@ async fn export_backup(State(exporter): State<Exporter>, body: Bytes) -> Respons
     let state = &exporter.context.state;
     // A backup without a majority is better than none.
     let is_confirmed = state.catch_up().await || !state.may_lag();
+    // Nobody can sign the CRL of a new issuer after its key is lost.
+    exporter.context.revocation_lists.settle().await;
     let export = blocking(|| Export::open(&exporter.context, is_confirmed, head, &key, slot));
     drop(key);
     match export {
