@@ -67,18 +67,7 @@ pub(super) fn manager_compromised(
     tasks.extend(operators(change_set, compromise.operators.iter())?);
     tasks.extend((compromise.tokens > 0).then_some(Task::Tokens));
     tasks.extend(pods(change_set)?);
-    let cause = Cause::Manager(node.id.clone());
-    lost_workers(change_set, &cause)?;
-    open(change_set, &cause, tasks)
-}
-
-/// Opens the task for the workers that a distrust keeps from returning their journals. The managers know one only while it
-/// calls, and its thief could call in any name.
-pub(super) fn lost_workers(change_set: &mut ChangeSet<'_>, cause: &Cause) -> Result<(), Abort> {
-    let (now, lifetime) = (change_set.at, change_set.cluster.longest_lifetime());
-    let restore = read::journal::last_restore(change_set.view)?;
-    let is_recent = restore.is_some_and(|restore| !restore.is_drill && now <= restore.at.plus(lifetime));
-    open(change_set, cause, is_recent.then_some(Task::LostWorkers))
+    open(change_set, &Cause::Manager(node.id.clone()), tasks)
 }
 
 /// Opens the tasks after the compromise of an operator, who has given rights to `traced`. Their revocations are in `change_set`.
@@ -201,6 +190,11 @@ pub(super) fn theft_before_restore(
     open(change_set, &cause, tasks)
 }
 
+/// Opens the task for a node whose token has ended a block of which its creator may not have known.
+pub(super) fn block_overtaken(change_set: &mut ChangeSet<'_>, node: &SpiffeId) -> Result<(), Abort> {
+    open(change_set, &Cause::Restore, [Task::Unblocked(node.clone())])
+}
+
 /// Opens the task for the tokens that a theft before the restore has closed.
 pub(super) fn tokens_closed(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     open(change_set, &Cause::Restore, [Task::Tokens])
@@ -220,6 +214,10 @@ fn after_theft_of_keys(change_set: &ChangeSet<'_>, had_root: bool) -> Result<Vec
         tasks.extend((!read::former_roots(view, change_set.at)?.is_empty()).then_some(Task::RootFiles));
     }
     tasks.extend(is_offline.then_some(Task::SignList));
+    // The managers know a refused worker only while it calls, and a thief could call in any name.
+    let restore = read::journal::last_restore(view)?.filter(|restore| !restore.is_drill);
+    let lifetime = change_set.cluster.longest_lifetime();
+    tasks.extend(restore.filter(|one| change_set.at <= one.at.plus(lifetime)).map(|_| Task::LostWorkers));
     tasks.extend(read::webhook(view)?.map(|_| Task::Webhook));
     Ok(tasks)
 }

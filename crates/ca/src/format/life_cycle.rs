@@ -152,6 +152,7 @@ persist_enum!(Task, "task" {
     18 = OldBackups;
     19 = RevokeSignatures;
     20 = LostWorkers;
+    21 = Unblocked(node);
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });

@@ -81,6 +81,7 @@ pub fn checklist(
     };
     // The intruder is shut out first. Then what is down comes back, and the cluster regains its strength.
     list.add_tasks(|task| matches!(task, Task::StopLost(_)));
+    list.add_tasks(|task| matches!(task, Task::Unblocked(_)));
     list.add_restore()?;
     list.add_tasks(|task| *task == Task::CheckManagers);
     list.add_root_key()?;

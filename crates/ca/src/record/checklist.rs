@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use certus_pki::{NodeId, Sha256, UnixTime};
+use certus_pki::{NodeId, Sha256, SpiffeId, UnixTime};
 
 /// A task that is not done yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,6 +98,8 @@ pub(crate) enum Task {
     RevokeSignatures,
     /// Let the workers join again that have only a stolen manager's certificate from the lost time.
     LostWorkers,
+    /// Decide on a node that was blocked in the lost time, and has joined since.
+    Unblocked(SpiffeId),
 }
 
 impl Task {
@@ -124,6 +126,7 @@ impl Task {
             Task::OldBackups => "old-backups",
             Task::RevokeSignatures => "revoke-signatures",
             Task::LostWorkers => "lost-workers",
+            Task::Unblocked(node) => return format!("unblocked-{}-{}", node.role, node.id),
         };
         name.to_owned()
     }
@@ -147,6 +150,7 @@ impl Task {
                 | SignList
                 | Review
                 | LostWorkers
+                | Unblocked(_)
                 | RepeatLost
                 | RepeatMistimed
                 | Webhook

@@ -214,7 +214,7 @@ impl RestorePlan {
             let name = cert.node.splitn(4, '/').last().unwrap_or_default();
             return Some(match name.strip_prefix("worker/") {
                 Some(id) => format!(
-                    "its issuer is distrusted: create a token for the node (certus token create --id {id} --replace), and start it \
+                    "its issuer is distrusted: create a token for the node (certus token create --id {id}), and start it \
                      with that and its data directory, which may have the only copy of withdrawals. To lose those: certus block add {name}"
                 ),
                 None => format!(

@@ -59,7 +59,6 @@ pub(super) fn confirm(
             distrust(change_set, &others)?;
             super::restored::replace_secrets(change_set, salt)?;
         }
-        checklist::lost_workers(change_set, &Cause::Restore)?;
         checklist::theft_before_restore(change_set, Cause::Restore, restore.at, false)?;
     }
     revoke(change_set, revocations, Some(by))?;

@@ -207,8 +207,11 @@ fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -
             .and_then(|node| node.admitted_by);
         let token = token.map(|token| read::token(view, &token)).transpose()?.flatten();
         // Only a removal ends a manager, and a token that replaces the id would have ended the block.
-        if read::manager(view, id)?.is_some() || token.is_some_and(|token| token.replace && token.names(id)) {
+        if read::manager(view, id)?.is_some() {
             return Ok(());
+        }
+        if token.is_some_and(|token| token.replace && token.names(id)) {
+            return checklist::block_overtaken(change_set, id);
         }
     }
     block::enforce(change_set, &block).map(drop)

@@ -84,7 +84,7 @@ fn i10_a_theft_that_was_reported_before_a_restore_stays_on_the_roots_list() {
         let kept = lose(&mut world, &backup);
         give_back(&mut world, &kept);
         assert_eq!(listed(&world), serials(&issuers));
-        assert!(is_open(&world, &Task::ReplaceRoot));
+        assert!(is_open(&world, &Task::ReplaceRoot) && is_open(&world, &Task::LostWorkers));
     }
 }
 

@@ -60,6 +60,7 @@ fn the_encodings_have_not_changed() {
         Task::Backup,
         Task::OldBackups,
         Task::LostWorkers,
+        Task::Unblocked(operator()),
     ];
     let open = tasks.into_iter().zip(causes.into_iter().cycle());
     today.extend(open.map(|(task, cause)| checked(&task.name(), &OpenTask { task, cause, since: START })));

@@ -54,8 +54,15 @@ impl List<'_> {
                 vec!["certus node list".to_owned(), "certus cluster audit --all --since PERIOD".to_owned()],
             ),
             Task::LostWorkers => step(
-                "start each worker that the stolen manager has signed in the lost time with a new token and its data directory: certus token create --id ID --replace. Include those that are off, expired or waiting for approval. The managers may not know them, and they may have the only copy of withdrawals. For one that stays away, repeat these from your --audit-log",
+                "start each worker that a distrusted issuer has signed in the lost time with its data directory and a new token: certus token create --id ID. That includes the issuers of all managers on no record, and workers that are off, expired or waiting for approval. The managers may not know them, and they may have the only copy of withdrawals. For one that stays away, repeat these from your --audit-log",
                 "certus approve --restored --dry-run",
+            ),
+            Task::Unblocked(node) => step(
+                &format!(
+                    "{name} was blocked in the lost time, and has joined since by a token with --replace, which ends a block. Tick this off if that was meant. Otherwise first run: certus block add {name}",
+                    name = format_args!("{}/{}", node.role, node.id)
+                ),
+                "",
             ),
             Task::RepeatLost => step(
                 "repeat the changes that were lost: rules, workloads, names, tokens and ACME accounts, and each withdrawal that no node has returned. Your --audit-log has them. Begin with each theft of a manager or the root, which nodes may be unable to report: certus manager remove ID --compromised, certus cluster root rotate --compromised",

@@ -99,6 +99,9 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
             let recorded = recorded.unwrap_or_default();
             (state.misused_by, state.suspect_managers) = (recorded.misused_by, recorded.suspect_managers);
             if let Ok(after) = managers.restored().await {
+                // The distrust of one issuer ends all of its manager.
+                let left = RestorePlan::of_reports(&after.reports)?.accepted;
+                plan.accepted.retain(|issuer, _| left.contains_key(issuer));
                 state.unlisted = after.restore.map(|after| after.unlisted).unwrap_or_default();
             }
         }

@@ -491,3 +491,28 @@ fn i10_the_status_keeps_what_the_operator_knows_of_a_stolen_root() {
         assert_eq!(status.contains(". replace-root:"), is_stolen, "{status}");
     }
 }
+
+#[test]
+fn i10_a_block_that_returns_after_its_id_has_joined_is_enforced_or_named() {
+    let world = World::new();
+    let manager = world.manager();
+    let address = world.manager_address();
+    let witness = worker(&world, "web", &address, "");
+    backup(&world);
+    for id in ["plain", "replaced"] {
+        world.line(&format!("block add worker/{id} --wait")).ok();
+    }
+    assert_eq!(witness.end(), 0);
+    let _manager = lose(&world, manager, &[]);
+    for (id, more) in [("plain", &[][..]), ("replaced", &["--replace"])] {
+        token_for(&world, "token", &[&["--id", id], more].concat());
+        let start = ["worker", "start", "--manager", &address, "--token-file", "token", "--id", id];
+        let joined = world.daemon(&[&start[..], &["--data-dir", id]].concat());
+        joined.ready(&world.path(id));
+    }
+    let witness = world.daemon(&["worker", "start", "--data-dir", "web", "--config", "web.yaml"]);
+    let has_step = || world.line("cluster status").stdout.contains(". unblocked-worker-replaced:");
+    until("a step names the worker", has_step, || witness.log());
+    until("the other one is revoked", || state(&world, "plain") == "revoked", || witness.log());
+    world.line("cluster done unblocked-worker-replaced").ok();
+}

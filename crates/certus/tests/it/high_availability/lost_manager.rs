@@ -135,8 +135,8 @@ fn i10_a_worker_from_a_stolen_manager_returns_its_revocations_when_it_joins_agai
     assert!(is_accepted());
     drop(refused);
 
-    assert!(waiting().contains("certus token create --id late --replace"));
-    world.token("again.token", &["--id", "late", "--replace"]);
+    assert!(waiting().contains("certus token create --id late)"));
+    world.token("again.token", &["--id", "late"]);
     let late = start_late(&group, &group.addresses(), "--token-file again.token");
     until("the CRL has the revocation", || !is_accepted(), || late.log());
     let files = IdentityDir::at(world.path("web-1/certs/worker-web-1"));
