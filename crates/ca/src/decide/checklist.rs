@@ -21,7 +21,8 @@ pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Re
     match command {
         Command::RotateRoot(rotate) => root_replaced(change_set, rotate, reply),
         Command::FinishRootRotation { signing, .. } => {
-            rotation_finished(change_set, &Cause::Rotation(*signing))
+            former_root_ended(change_set)?;
+            open(change_set, &Cause::Rotation(*signing), [Task::Backup, Task::RevokeSignatures])
         }
         Command::UndoRootRotation { signing, .. } => rotation_undone(change_set, &Cause::Rotation(*signing)),
         Command::TakeRootOffline { .. } => close(change_set, |open| open.task == Task::TakeOffline),
@@ -62,6 +63,9 @@ pub(super) fn manager_compromised(
 ) -> Result<(), Abort> {
     let view = change_set.view;
     let mut tasks = after_theft_of_keys(change_set, true)?;
+    if is_unrecorded(change_set, &node.id)? {
+        skip_judgement(&mut tasks);
+    }
     let address = read::manager(view, node)?.map(|manager| manager.address);
     tasks.extend(address.map(|address| Task::Rejoin { id: node.id.clone(), address }));
     tasks.extend(operators(change_set, compromise.operators.iter())?);
@@ -141,6 +145,10 @@ pub(super) fn withdrawal_returned(
             return open(change_set, &Cause::Restore, [Task::RevokeSignatures]);
         }
         Withdrawal::RootEnded { root, .. } => {
+            if read::root_rotation(change_set.view)?.is_some_and(|rotation| rotation.replaced == Some(*root))
+            {
+                former_root_ended(change_set)?;
+            }
             root_returned(change_set, root)?;
             return open(change_set, &Cause::Restore, [Task::RevokeSignatures]);
         }
@@ -148,7 +156,10 @@ pub(super) fn withdrawal_returned(
         Withdrawal::Signed { .. } => return issuer_returned(change_set, lost_at),
         _ => return Ok(()),
     };
-    let had_root_key = matches!(withdrawal, Withdrawal::Issuer { had_root_key: true, .. });
+    let had_root_key = match &cause {
+        Cause::Manager(id) => is_unrecorded(change_set, id)?,
+        _ => matches!(withdrawal, Withdrawal::Issuer { had_root_key: true, .. }),
+    };
     theft_before_restore(change_set, cause, lost_at, had_root_key)
 }
 
@@ -179,8 +190,8 @@ pub(super) fn theft_before_restore(
     let is_new = |rotation: RootRotation| rotation.began_at > lost_at && rotation.replaced.is_none();
     let mut tasks =
         after_theft_of_keys(change_set, !read::root_rotation(change_set.view)?.is_some_and(is_new))?;
-    if let Some(task) = tasks.iter_mut().find(|task| had_root_key && **task == Task::JudgeRoot) {
-        *task = Task::ReplaceRoot;
+    if had_root_key {
+        skip_judgement(&mut tasks);
     }
     // The cause that names the manager stays.
     let earlier = open_tasks(change_set.view)?;
@@ -220,6 +231,15 @@ fn after_theft_of_keys(change_set: &ChangeSet<'_>, had_root: bool) -> Result<Vec
     tasks.extend(restore.filter(|one| change_set.at <= one.at.plus(lifetime)).map(|_| Task::LostWorkers));
     tasks.extend(read::webhook(view)?.map(|_| Task::Webhook));
     Ok(tasks)
+}
+
+/// A manager on no record had the root's key when it joined. It may have issuers that no worker has seen and no CRL can name.
+fn is_unrecorded(change_set: &ChangeSet<'_>, id: &NodeId) -> Result<bool, Abort> {
+    Ok(read::managers(change_set.view)?.iter().all(|manager| manager.node.id != *id))
+}
+
+fn skip_judgement(tasks: &mut [Task]) {
+    tasks.iter_mut().filter(|task| **task == Task::JudgeRoot).for_each(|task| *task = Task::ReplaceRoot);
 }
 
 /// Returns the task for these revoked operators, with those of an earlier incident.
@@ -296,11 +316,9 @@ fn root_replaced(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot, reply: &Re
 }
 
 /// Programs that were given both roots must drop the former one if it has a stolen manager's issuers.
-fn rotation_finished(change_set: &mut ChangeSet<'_>, cause: &Cause) -> Result<(), Abort> {
-    if let Some(theft) = read::theft_below_former_root(change_set.view, change_set.at)? {
-        open(change_set, &theft, [Task::RootFiles])?;
-    }
-    open(change_set, cause, [Task::Backup, Task::RevokeSignatures])
+fn former_root_ended(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    let theft = read::theft_below_former_root(change_set.view, change_set.at)?;
+    theft.map_or(Ok(()), |theft| open(change_set, &theft, [Task::RootFiles]))
 }
 
 fn rotation_undone(change_set: &mut ChangeSet<'_>, cause: &Cause) -> Result<(), Abort> {

@@ -5,7 +5,7 @@
 mod company;
 mod tasks;
 
-use certus_pki::{Root, Sha256, UnixTime};
+use certus_pki::{Sha256, UnixTime};
 
 use super::outstanding::Outstanding;
 use crate::read::company::CompanyState;
@@ -59,6 +59,10 @@ pub fn checklist(
         let is_stolen = read::company::is_stolen(view, &signature.root)?;
         unneeded.push((signature, is_stolen));
     }
+    let mut lineage = Vec::new();
+    for root in read::roots(view)? {
+        lineage.extend(read::above_undone(view, &root.key_id())?.is_none().then_some(root.key_hash));
+    }
     let mut list = List {
         view,
         circumstances,
@@ -76,7 +80,7 @@ pub fn checklist(
         unneeded,
         has_stray_root: read::has_stray_root(view)?,
         is_restored: journal::last_restore(view)?.is_some(),
-        trusted: read::trusted_roots(view)?.roots.iter().map(Root::key_hash).collect(),
+        lineage,
         steps: Vec::new(),
     };
     // The intruder is shut out first. Then what is down comes back, and the cluster regains its strength.
@@ -90,7 +94,7 @@ pub fn checklist(
     list.add_tasks(|task| *task == Task::Review);
     list.add_confirmations(outstanding);
     // Programs get their roots after a rotation that cannot wait.
-    let is_undone = list.add_undo()?;
+    let is_undone = list.add_returned_root()?;
     if let Some(theft) = read::theft_below_former_root(view, now)?.filter(|_| !is_undone) {
         list.add_rotation(outstanding, Some(theft));
     }
@@ -128,8 +132,8 @@ struct List<'a> {
     unneeded: Vec<(RootSignature, bool)>,
     has_stray_root: bool,
     is_restored: bool,
-    /// The keys of the trusted roots.
-    trusted: Vec<Sha256>,
+    /// The keys of the present and the former roots, without undone and lost ones.
+    lineage: Vec<Sha256>,
     steps: Vec<Step>,
 }
 
@@ -268,14 +272,24 @@ impl List<'_> {
         }
     }
 
-    /// Adds the step for a rotation whose undo a restore has lost. Returns true if there is one.
-    fn add_undo(&mut self) -> Result<bool, StoreError> {
-        let rotation = read::root_rotation(self.view)?.filter(|rotation| rotation.replaced.is_some());
+    /// Adds the step for a signing root whose planned end a restore has lost. Returns true if that was an undo.
+    fn add_returned_root(&mut self) -> Result<bool, StoreError> {
         let returned = journal::returned_roots(self.view)?;
-        let is_undone = rotation.is_some_and(|rotation| returned.contains(&(rotation.signing, false)));
+        let Some(root) =
+            read::signing_root(self.view)?.filter(|root| returned.contains(&(root.key_hash, false)))
+        else {
+            return Ok(false);
+        };
+        let is_undone = read::root_rotation(self.view)?.is_some_and(|rotation| rotation.replaced.is_some());
         if is_undone {
             let text = "undo the rotation again: the backup is from before its undo";
             self.add("undo", text, &["certus cluster root rotate --undo"]);
+        } else {
+            let company =
+                if self.company.is_some() { ". The company may have revoked its signature" } else { "" };
+            let key = if root.is_offline() { " --root-key KEY" } else { "" };
+            let text = format!("replace the root that the restore has brought back{company}");
+            self.add("replace-root", text, &[&format!("certus cluster root rotate{key}")]);
         }
         Ok(is_undone)
     }

@@ -472,7 +472,9 @@ impl Comparison<'_> {
             });
         }
         let has_other_roots = self.roots(suspects)?;
-        if verifiers.is_empty() && concerns_all && !ends_adopted && !has_other_roots {
+        // A stolen manager concerns them even if none of its issuers is known, or is left to distrust.
+        if verifiers.is_empty() && concerns_all && !ends_adopted && !has_other_roots && !suspects.has_manager
+        {
             verifiers.insert(Outcome::Unchanged);
         }
         verifiers.into_iter().for_each(|outcome| self.report.note(Subject::Verifier, outcome));

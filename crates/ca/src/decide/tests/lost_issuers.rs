@@ -161,13 +161,14 @@ fn i10_the_report_of_a_manager_on_no_record_ends_its_issuers_and_outlasts_anothe
             bundle.has_distrusted(&issuers[0].key_hash())
                 && listed(world) == serials(&issuers)
                 && !read::cluster(&world.store).unwrap().unwrap().salts().is_empty()
-                && is_open(world, &Task::JudgeRoot)
+                && is_open(world, &Task::ReplaceRoot)
         };
         assert!(matches!(report(&mut world, "m9"), Err(crate::Refusal::UnknownNode { .. })));
         let first = lose(&mut world, &backup);
         give_back(&mut world, if is_worker_late { &[] } else { &first });
         approve(&mut world);
         report(&mut world, "m2").unwrap();
+        assert!(is_open(&world, &Task::ReplaceRoot));
         give_back(&mut world, &first);
         assert!(is_contained(&world));
         let second = lose(&mut world, &backup);

@@ -195,3 +195,35 @@ fn a_backup_from_before_an_approval_does_not_count() {
     super::journal::approve(&mut world);
     assert!(step(&world, "backup").is_some());
 }
+
+#[test]
+fn i10_a_theft_and_a_finish_that_return_after_a_restore_take_the_former_root_from_programs() {
+    for is_reversed in [false, true] {
+        let mut world = after(&[rotate, take_offline]);
+        tick(&mut world, "root-files");
+        let backup = world.store.clone();
+        report(&mut world);
+        finish(&mut world);
+        let mut kept = lose(&mut world, &backup);
+        if is_reversed {
+            kept.reverse();
+        }
+        give_back(&mut world, &kept);
+        assert!(!step(&world, "root-files").unwrap().1.is_planned);
+    }
+}
+
+#[test]
+fn a_root_that_a_restore_has_brought_back_is_replaced_before_programs_get_it() {
+    let mut world = after(&[]);
+    let backup = world.store.clone();
+    rotate(&mut world);
+    finish(&mut world);
+    let kept = lose(&mut world, &backup);
+    give_back(&mut world, &kept);
+    let (place, replace) = step(&world, "replace-root").unwrap();
+    assert_eq!(replace.commands, ["certus cluster root rotate --root-key KEY"]);
+    assert!(place < step(&world, "root-files").unwrap().0);
+    rotate(&mut world);
+    assert_eq!(step(&world, "replace-root"), None);
+}

@@ -11,16 +11,6 @@ impl List<'_> {
     /// Adds the step for a missing answer.
     pub(super) fn add_request(&mut self) -> Result<(), StoreError> {
         let signing = read::signing_root(self.view)?;
-        let returned = read::journal::returned_roots(self.view)?;
-        if self.company.is_some()
-            && signing.as_ref().is_some_and(|root| returned.contains(&(root.key_hash, false)))
-        {
-            self.add(
-                "replace-root",
-                "replace the root that the restore has brought back. The company may have revoked its signature",
-                &["certus cluster root rotate"],
-            );
-        }
         let (is_planned, until_then) = match self.company {
             Some(CompanyState::Awaited) => (
                 true,

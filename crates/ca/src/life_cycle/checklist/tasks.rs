@@ -36,8 +36,8 @@ impl List<'_> {
             Task::ReplaceRoot => step("replace the root: the intruder may have its key", replace_root),
             Task::JudgeRoot => step(
                 &format!(
-                    "decide whether the intruder can have a root's key: yes if the theft can have begun before that key went offline, or if the stolen manager was down at that time{}. Tick this off only if not. Otherwise run: {replace_root}",
-                    if self.is_restored { ", or if a restore has lost a rotation of the root" } else { "" }
+                    "decide whether the intruder can have a root's key: yes if the theft can have begun before that key went offline, if the stolen manager was down at that time, or if it held a backup with that key{}. Tick this off only if not. Otherwise run: {replace_root}",
+                    if self.is_restored { ". Also yes if a restore has lost a rotation, or a time in which the key was online" } else { "" }
                 ),
                 "",
             ),
@@ -74,7 +74,7 @@ impl List<'_> {
             ),
             Task::RevokeSignatures => step(&self.revocation_text(cause), ""),
             Task::RootFiles
-                if self.has_stray_root && matches!(cause, Cause::Rotation(root) if !self.trusted.contains(root)) =>
+                if matches!(cause, Cause::Rotation(root) if !self.lineage.contains(root)) =>
             {
                 step(
                     "give the current roots to the other programs whose file no worker keeps. Those with only the root of an undone or lost rotation refuse the cluster",
