@@ -235,11 +235,18 @@ fn i10_a_worker_that_missed_a_restore_follows_the_next_rotation() {
     world.line("cluster root rotate").ok();
     have_signed(&world, CA, "");
     world.line("cluster root rotate --finish").ok();
+    // That command also succeeds if the rotation still waits.
+    let is_finished = || world.shell("grep -c BEGIN app/certs/worker-app/ca.crt").stdout == "1\n";
+    until("the rotation is finished", is_finished, || app.log());
     web.end();
     let _manager = restore(&world, manager);
     world.line("cluster operators create --data-dir m2").ok();
     // If the end of the former root came back later, it would finish the rotation at once.
-    until("the status asks for a rotation", || step(&world, "replace-root").is_some(), || app.log());
+    until(
+        "the status asks for a rotation",
+        || step(&world, "replace-root").is_some(),
+        || app.log() + &world.line("cluster status").stdout,
+    );
     world.line("cluster root rotate").ok();
     let web = world.start("web-1", "worker start --id web-1 --config web-1.yaml");
     let has_both = || world.shell("grep -c BEGIN web-1/certs/worker-web-1/ca.crt").stdout == "2\n";
