@@ -25,6 +25,7 @@ pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Re
             open(change_set, &Cause::Rotation(*signing), [Task::Backup, Task::RevokeSignatures])
         }
         Command::UndoRootRotation { signing, .. } => rotation_undone(change_set, &Cause::Rotation(*signing)),
+        Command::DistrustIssuers { .. } => issuers_distrusted(change_set),
         Command::TakeRootOffline { .. } => close(change_set, |open| open.task == Task::TakeOffline),
         Command::BringRootOnline { .. } => root_brought_online(change_set),
         Command::RegisterManager(registration)
@@ -42,6 +43,12 @@ pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Re
             LifeCycleCommand::ApproveRestore { .. } => {
                 let restore = read::journal::last_restore(change_set.view)?;
                 open(change_set, &Cause::Restore, restore.filter(|one| !one.is_drill).map(|_| Task::Backup))
+            }
+            LifeCycleCommand::ConfirmKept { distrusted, .. }
+            | LifeCycleCommand::ConfirmKeptWithSalt { distrusted, .. }
+                if !distrusted.is_empty() =>
+            {
+                issuers_distrusted(change_set)
             }
             LifeCycleCommand::DoubtRoot { .. } => open(change_set, &Cause::Restore, [Task::ReplaceRoot]),
             LifeCycleCommand::BeginDrill { .. } => close(change_set, |_| true),
@@ -331,6 +338,14 @@ fn rotation_undone(change_set: &mut ChangeSet<'_>, cause: &Cause) -> Result<(), 
     let began_at = read::root_rotation(view)?.map(|rotation| rotation.began_at);
     let backup = (read::last_backup(view)? >= began_at).then_some(Task::Backup);
     open(change_set, cause, AFTER_STRAY_ROOT.into_iter().chain(backup))
+}
+
+/// Other programs learn of a distrust only from the root's CRL.
+fn issuers_distrusted(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    let view = change_set.view;
+    let is_needed = read::signing_root(view)?.is_some_and(|root| root.is_offline())
+        && open_tasks(view)?.iter().all(|open| open.task != Task::SignList);
+    open(change_set, &Cause::Restore, is_needed.then_some(Task::SignList))
 }
 
 /// If a task needed the root's key, that goes offline again afterwards.

@@ -21,10 +21,10 @@ mod restored;
 mod revoke;
 mod root;
 mod root_rotation;
+mod root_steps;
 mod rules;
 mod service;
 mod shared;
-mod stray_roots;
 mod subjects;
 mod withdrawals;
 

@@ -1,4 +1,4 @@
-//! The steps after a manager's theft, if the managers had the key of a root that no longer signs.
+//! The steps that concern the root, where a theft or a restore meets a rotation or an offline key.
 
 use certus_pki::Feature;
 
@@ -226,4 +226,17 @@ fn a_root_that_a_restore_has_brought_back_is_replaced_before_programs_get_it() {
     assert!(place < step(&world, "root-files").unwrap().0);
     rotate(&mut world);
     assert_eq!(step(&world, "replace-root"), None);
+}
+
+#[test]
+fn i10_the_distrust_of_a_lost_manager_asks_for_the_offline_roots_list() {
+    let mut world = after(&[]);
+    let lost = read::manager(&world.store, &manager("m2")).unwrap().unwrap().issuers[0];
+    let backup = world.store.clone();
+    lose(&mut world, &backup);
+    assert!(!is_open(&world, &Task::SignList));
+    let not_after = read::issuer(&world.store, &lost).unwrap().unwrap().not_after;
+    let distrusted = vec![certus_pki::IssuerRef { key_hash: lost, not_after }];
+    run(&mut world, LifeCycleCommand::ConfirmKept { revocations: Vec::new(), distrusted, by: operator() });
+    assert!(is_open(&world, &Task::SignList));
 }
