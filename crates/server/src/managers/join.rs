@@ -8,6 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use certus_ca::IssuerPurpose;
 use certus_client::api::{ExpectedManager, manager_channel};
@@ -24,7 +25,8 @@ use certus_raft::storage::{Storage, StorageError};
 use certus_runtime::metrics::Metrics;
 use certus_tls::{Clock, Identity, IdentityError, Publisher, Snapshot};
 use certus_wire::v1;
-use tracing::warn;
+use tonic::{Code, Status};
+use tracing::{info, warn};
 
 use crate::error::cannot_listen;
 use crate::issuing::init::{InitError, discard, refuse_existing_manager};
@@ -34,6 +36,7 @@ use crate::keys::signing_key::SigningKey;
 use crate::keys::tokens::new_issuer_key;
 use crate::keys::{IssuingKey, KeysError, ManagerDir};
 use crate::managers::announce::dialable;
+use crate::managers::remove::distrusted::DISTRUSTED_FOR;
 
 /// The options of a join.
 #[derive(Clone)]
@@ -169,6 +172,13 @@ struct Registering<'a> {
     identity: &'a SpiffeId,
 }
 
+/// Returns true if a manager refuses this id because of a recent report of its theft. That also meets a
+/// replacement which was admitted in the second of the report, and ends after [`DISTRUSTED_FOR`].
+fn is_still_distrusted(status: &Status) -> bool {
+    status.code() == Code::FailedPrecondition
+        && certus_wire::status::from_status(status).code == error_code::PERMISSION_DENIED
+}
+
 impl Registering<'_> {
     /// Sends the request to the managers in turn, and writes the answer. Returns the number and the cluster
     /// key.
@@ -201,14 +211,21 @@ impl Registering<'_> {
             let channel =
                 manager_channel(address.clone(), ExpectedManager::default(), credentials, Metrics::new());
             let mut client = v1::quorum_client::QuorumClient::new(channel);
-            match client.enlist(request.clone()).await {
+            let until = Instant::now() + 2 * DISTRUSTED_FOR;
+            let mut answer = client.enlist(request.clone()).await;
+            while answer.as_ref().is_err_and(is_still_distrusted) && Instant::now() < until {
+                info!(manager = %address, "this id was just reported as compromised; trying again");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                answer = client.enlist(request.clone()).await;
+            }
+            match answer {
                 Ok(reply) => return self.store_reply(&reply.into_inner(), &receiver, issuer_key),
                 // If a reply is lost, its member number is never used, and the next reply has a new number.
                 Err(status) => {
                     let refusal = certus_wire::status::from_status(&status);
                     // Every manager asks the same token for the root's signature.
                     if refusal.code == error_code::HARDWARE_UNAVAILABLE
-                        || !matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unknown)
+                        || !matches!(status.code(), Code::Unavailable | Code::Unknown)
                     {
                         return Err(JoinManagerError::Refused(refusal));
                     }

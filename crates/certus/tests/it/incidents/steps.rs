@@ -8,7 +8,7 @@ use test_requirements::has_program;
 
 use super::{status, until_green, works};
 use crate::support::cluster::{Group, Place};
-use crate::support::harness::{World, until};
+use crate::support::harness::{World, port, until};
 use crate::support::openssl::openssl;
 
 fn names(report: &Value) -> Vec<&str> {
@@ -113,6 +113,18 @@ fn the_commands_of_the_status_lead_from_a_stolen_manager_to_green() {
     world.line("cert rotate web-1").ok();
     worker.wait_for_log("renewed with a new key");
     assert!(world.line("cluster audit").ok().stdout.contains("step done"));
+}
+
+#[test]
+fn a_replacement_joins_in_the_second_of_the_report_of_a_theft() {
+    let mut group = Group::of_three();
+    group.kill("m3");
+    group.leader();
+    std::fs::remove_dir_all(group.world.path("m3")).unwrap();
+    from_now();
+    group.world.line("manager remove m3 --compromised --yes").ok();
+    group.join_at("m3", &format!("127.0.0.1:{}", port()), &group.addresses(), &["--replace"]);
+    group.voters(3);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::state::group::Managers;
 
 /// How long a report lasts: longer than an election. The removing manager repeats its report until the
 /// manager is off the record.
-const DISTRUSTED_FOR: Duration = Duration::from_secs(5);
+pub(crate) const DISTRUSTED_FOR: Duration = Duration::from_secs(5);
 
 /// The distrusted managers. Local to this manager, and never replicated.
 pub(crate) struct Distrusted {
