@@ -4,6 +4,7 @@
 //! lists that the old version printed. Later ones have more. All programs run with a clock that shows the day on
 //! which the archive was written, so nothing in it has expired.
 
+mod night;
 mod others;
 
 use std::path::{Path, PathBuf};
@@ -74,6 +75,7 @@ fn lists_the_same(world: &World, words: &[&str], file: &str) {
 fn data_of_released_versions_can_be_opened() {
     for archive in archives() {
         let Some(world) = unpacked(&archive) else { return };
+        let subject = subject_of_worker(&world);
         let [address, public] = [(); 2].map(|()| format!("127.0.0.1:{}", port()));
         let start =
             ["manager", "start", "--data-dir", "m1", "--listen", &address, "--public-listen", &public];
@@ -118,12 +120,14 @@ fn data_of_released_versions_can_be_opened() {
         restored.ready(&world.path("copy"));
         lists_the_same(&world, &["--manager", &copy, "cert", "list", "--all", "--json"], "cert-list.json");
         // Neither an upgrade nor a restore changes the subject of nodes.
-        let own = world.line("cert info web-1/certs/worker-web-1/node.crt --json").ok().json();
-        assert_eq!(own["certificates"][0]["subject"], "CN=web-1");
+        assert_eq!(subject_of_worker(&world), subject);
+        let has_bare_id = subject == "CN=web-1";
         let status = world.line(&format!("--manager {copy} cluster status")).ok().stdout;
-        assert!(status.contains("--node-subject role/id"), "{status}");
-        let set = world.line(&format!("--manager {copy} cluster set --node-subject role/id")).ok();
-        assert!(set.stderr.contains("web-1"), "{}", set.stderr);
+        assert_eq!(status.contains("--node-subject role/id"), has_bare_id, "{subject}: {status}");
+        if has_bare_id {
+            let set = world.line(&format!("--manager {copy} cluster set --node-subject role/id")).ok();
+            assert!(set.stderr.contains("web-1"), "{}", set.stderr);
+        }
         let agent = world.daemon(&["agent", "start", "--config", "/dev/null", "--data-dir", "agent"]);
         agent.ready(&world.path("agent"));
 
@@ -150,6 +154,27 @@ fn rules_programs_a_webhook_and_imports_of_released_versions_go_on() {
     if seen == 0 && !archives.is_empty() {
         test_requirements::skipped("CERTUS_RELEASED has no archive with the cluster `others`");
     }
+}
+
+#[test]
+fn blocks_steps_and_journals_of_released_versions_go_on() {
+    let (archives, mut seen) = (archives(), 0);
+    for archive in &archives {
+        let Some(world) = unpacked(archive) else { return };
+        if world.path("night").exists() {
+            night::cluster_goes_on(world);
+            seen += 1;
+        }
+    }
+    if seen == 0 && !archives.is_empty() {
+        test_requirements::skipped("CERTUS_RELEASED has no archive with the cluster `night`");
+    }
+}
+
+/// Returns the subject in the current certificate of `web-1`.
+fn subject_of_worker(world: &World) -> Value {
+    let info = world.line("cert info web-1/certs/worker-web-1/node.crt --json").ok().json();
+    info["certificates"][0]["subject"].clone()
 }
 
 fn adopted_ca_roots_and_operators_go_on(world: &World, address: &str) {

@@ -58,6 +58,11 @@ impl Receiver {
         receiver
     }
 
+    /// Forgets the messages so far.
+    pub(crate) fn clear(&self) {
+        self.messages.lock().unwrap().clear();
+    }
+
     fn take(&self, mut stream: &TcpStream) -> Option<()> {
         let mut reader = BufReader::new(stream);
         let head: Vec<String> =

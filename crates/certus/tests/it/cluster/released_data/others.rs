@@ -1,6 +1,7 @@
 //! The cluster `others` of an archive, with an admission rule, programs, workloads and a webhook; and an imported CA.
 
 use std::net::TcpListener;
+use std::sync::LazyLock;
 
 use certus_pki::{Certificate, pem};
 use serde_json::{Value, json};
@@ -13,6 +14,12 @@ use crate::workloads::fixture::{Site, leaf};
 
 /// The address in the stored URL of the webhook.
 const WEBHOOK: &str = "127.0.0.1:27463";
+
+/// All archives share one receiver, because it keeps its port until the tests end.
+static RECEIVER: LazyLock<Option<Receiver>> = LazyLock::new(|| {
+    let listener = TcpListener::bind(WEBHOOK).inspect_err(|_| skipped(format_args!("{WEBHOOK} is in use")));
+    listener.ok().map(Receiver::at)
+});
 
 /// The cluster, with new addresses.
 struct Others {
@@ -65,8 +72,7 @@ pub(super) fn cluster_goes_on(mut world: World) {
     world.set_variable("HERE", world.path("others"));
     let [address, public] = [port(), port()].map(|port| format!("127.0.0.1:{port}"));
     let others = Others { site: Site::of(world), address, public };
-    let listener = TcpListener::bind(WEBHOOK).inspect_err(|_| skipped(format_args!("{WEBHOOK} is in use")));
-    let receiver = listener.ok().map(Receiver::at);
+    let receiver = RECEIVER.as_ref().inspect(|receiver| receiver.clear());
 
     let manager = others.start_manager("others/m1");
     rows_are_kept(&others);
