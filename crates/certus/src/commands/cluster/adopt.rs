@@ -5,7 +5,7 @@ mod records;
 
 use std::sync::Arc;
 
-use certus_cadir::{Access, CaDir, CaDirError, Signing};
+use certus_cadir::{Access, CaDir, CaDirError, Handover, KeyStaysOut, Signing};
 use certus_client::files::in_shell;
 use certus_pki::{Certificate, Diagnostic, Explain, UnixTime, error_code};
 use certus_server::{CaInFiles, CrossSign};
@@ -93,13 +93,25 @@ impl Adoption {
                 Err(CaDirError::KeyAbsent { .. }) => None,
                 signing => Some(signing?),
             };
-            let cannot_ask = !context.terminal.can_ask();
-            Ok((signing, dir.hand_over_lists(&inventory, secrets, !init.without_ca_keys, cannot_ask, now)?))
+            // A key that stays out still signs a last list, so a terminal is asked for its passphrase.
+            let may_skip_locked = init.without_ca_keys && !context.terminal.can_ask();
+            Ok((
+                signing,
+                dir.hand_over_lists(&inventory, secrets, !init.without_ca_keys, may_skip_locked, now)?,
+            ))
         });
         let (signing, handovers) = opened.map_err(|why| match why.code {
-            error_code::PASSPHRASE_NEEDED => why.hint("add --ca-passphrase-file FILE"),
+            error_code::PASSPHRASE_NEEDED if init.without_ca_keys => {
+                why.hint("add --ca-passphrase-file FILE")
+            }
+            error_code::PASSPHRASE_NEEDED => {
+                why.hint(format!("add --ca-passphrase-file FILE. {WITHOUT_KEYS}"))
+            }
             _ => why,
         })?;
+        if !init.without_ca_keys {
+            require_keys(&handovers)?;
+        }
         let signing = match signing {
             Some(signing) => Some(signing),
             None if !allows_cross_sign => {
@@ -162,6 +174,32 @@ impl Adoption {
                 &format!("\n          what {ca} has revoked elsewhere is unknown here, and nodes accept it");
         }
         text + &lists::text(&self.lists)
+    }
+}
+
+/// The way to adopt a CA although its keys are not at hand.
+const WITHOUT_KEYS: &str = "With --without-ca-keys, the cluster never adds a revocation to this CA's lists";
+
+/// Refuses if a key does not open, or if the cluster would get none because one is missing. It cannot get a key later.
+fn require_keys(handovers: &[Handover]) -> Result<(), Diagnostic> {
+    let with = |reason| handovers.iter().rfind(|handover| handover.key.as_ref().err() == Some(&reason));
+    if let Some(Handover { ca, .. }) = with(KeyStaysOut::Locked) {
+        let message = format!("the passphrase does not open the key of {}", ca.subject);
+        return Err(Diagnostic::new(error_code::WRONG_PASSPHRASE, message).hint(format!(
+            "check --ca-passphrase-file; if the CA's keys have different passphrases, give them one with certus key \
+             change-passphrase. {WITHOUT_KEYS}"
+        )));
+    }
+    match with(KeyStaysOut::Absent).filter(|_| handovers.iter().all(|handover| handover.key.is_err())) {
+        Some(Handover { ca, .. }) => {
+            let message = format!(
+                "the key of {} is not in the directory, and the cluster cannot get it later",
+                ca.subject
+            );
+            Err(Diagnostic::new(error_code::USAGE, message)
+                .hint(format!("name it with --ca-key FILE. {WITHOUT_KEYS}")))
+        }
+        None => Ok(()),
     }
 }
 

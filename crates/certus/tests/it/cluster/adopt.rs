@@ -158,11 +158,30 @@ fn a_ca_in_files_can_be_used_while_the_first_manager_runs() {
 
 /// Its certificates are accepted all the same.
 #[test]
+fn an_encrypted_issuer_key_stays_out_only_on_request() {
+    let world = World::new();
+    world.write_secret("pass", "correct horse\n");
+    world.write_secret("wrong", "battery staple\n");
+    world.line("ca init -o pki --cn Example --passphrase-file pass").ok();
+    world.line("cert issue --role client ann --ca pki --passphrase-file pass").ok();
+    std::fs::rename(world.path("pki/ca.key"), world.path("safe.key")).unwrap();
+    for (option, code) in [("--json", "CT-1208"), ("--ca-passphrase-file wrong", "CT-1207")] {
+        let said = world.line(&format!("cluster init --data-dir m --no-start --from-ca pki {option}"));
+        assert!(said.code == 1 && said.stderr.contains(code), "{}", said.stderr);
+        assert!(said.stderr.contains("--without-ca-keys") && !world.path("m").exists(), "{}", said.stderr);
+    }
+    assert_eq!(init(&world, "m1", &["pki", "--without-ca-keys"])["lists"][1]["list"], "none");
+    assert_eq!(init(&world, "m2", &["pki", "--ca-passphrase-file", "pass"])["lists"][1]["list"], "signed");
+}
+
+#[test]
 fn a_ca_whose_key_is_kept_elsewhere_is_adopted() {
     let world = World::new();
     world.run(&["ca", "init", "--preset", "mesh", "-o", "mesh"]).ok();
     std::fs::rename(world.path("mesh/ca.key"), world.path("safe.key")).unwrap();
-    let without = init(&world, "m-without", &["mesh"]);
+    let said = world.line("cluster init --data-dir m --no-start --from-ca mesh").failed(2, "CT-5101").stderr;
+    assert!(said.contains("--ca-key") && said.contains("--without-ca-keys"), "{said}");
+    let without = init(&world, "m-without", &["mesh", "--without-ca-keys"]);
     assert_eq!(without["leads_to_cluster"], false);
     let with = init(&world, "m-with", &["mesh", "--ca-key", "safe.key"]);
     assert_eq!(with["leads_to_cluster"], true);

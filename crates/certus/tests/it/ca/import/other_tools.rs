@@ -155,7 +155,8 @@ fn the_files_of_step_ca_are_imported_with_their_encrypted_keys() {
     let init = ["cluster", "init", "--name", "prod", "--data-dir", "m", "--no-start", "--json", "--from-ca"];
     let alone = world.run(&[&init[..], &["old/certs/intermediate_ca.crt"]].concat());
     assert!(alone.code == 1 && alone.stderr.contains("certus ca import"), "{}", alone.stderr);
-    assert_eq!(world.run(&[&init[..], &["pki"]].concat()).ok().json()["adopted"]["leads_to_cluster"], false);
+    let whole = ["pki", "--ca-passphrase-file", passphrase[1]];
+    assert_eq!(world.run(&[&init[..], &whole].concat()).ok().json()["adopted"]["leads_to_cluster"], false);
 }
 
 #[test]

@@ -132,7 +132,7 @@ fn an_operator_supplies_the_lists_of_a_ca_without_its_key() {
     let Some(world) = with_openssl(script) else { return };
     world.line("ca import old -o pki").ok();
     std::fs::rename(world.path("pki/ca.key"), world.path("safe.key")).unwrap();
-    let (adopted, manager) = start(&world, &["--ca-key", "safe.key"]);
+    let (adopted, manager) = start(&world, &["--ca-key", "safe.key", "--without-ca-keys"]);
     assert_eq!(states(&adopted), ["final", "none"]);
     let due =
         || world.line("cluster status --json").json()["outstanding"]["adopted_lists_due"]["count"].clone();
