@@ -229,12 +229,14 @@ pub(crate) struct ClusterCrl {
 /// `certus cluster operators create`.
 #[derive(Args)]
 #[command(after_help = "Use it for a new operator, or if an identity was lost or stolen, or has expired. Run
-it as the manager's user on the manager's machine, while the manager runs. An earlier identity with
-the same id is revoked.
+it as the manager's user on the manager's machine, while the manager runs. Without --force, it replaces
+only your own current identity, or one that no longer works.
 
 Examples:
   certus cluster operators create --data-dir m1
       replaces the identity of the user who runs this command
+  certus cluster operators create --data-dir m1 --force
+      the same if its key is lost: that key is revoked
   certus cluster operators create --data-dir m1 --id ann --home ann
       for another person: copy the directory to ~/.certus on that person's machine")]
 pub(crate) struct Operator {
@@ -244,6 +246,9 @@ pub(crate) struct Operator {
     /// Id of the operator [default: cli-USER-MACHINE]
     #[arg(long, value_name = "ID")]
     pub(crate) id: Option<NodeId>,
+    /// Also revoke another key of this id, end its block, and replace any identity in this user's home
+    #[arg(long)]
+    pub(crate) force: bool,
 }
 
 /// `certus cluster init`.
@@ -317,7 +322,7 @@ pub(crate) struct Init {
     /// With --from-ca: file with the passphrase of that key; `-` reads standard input
     #[arg(long, value_name = "FILE|-", requires = "from_ca")]
     pub(crate) ca_passphrase_file: Option<PathBuf>,
-    /// With --from-ca: keep that CA's keys out of the cluster, which then cannot add to its revocation lists
+    /// With --from-ca: keep that CA's keys out of the cluster, or go on without them. The cluster can then never add to its revocation lists
     #[arg(long, requires = "from_ca")]
     pub(crate) without_ca_keys: bool,
     /// Address of the managers for programs that check certificates, which all certificates contain

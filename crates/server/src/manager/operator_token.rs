@@ -4,9 +4,12 @@
 //! The socket has mode 0600 in a directory of 0700, so the caller is the manager's own user, who can read
 //! every key there anyway. The token is an ordinary one: it is on record and in the audit log.
 
+mod replacement;
+
 use std::sync::Arc;
 
 use axum::Router;
+use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -15,6 +18,7 @@ use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{JoinToken, Lifetime, NodeId, Role, error_code};
 use tracing::warn;
 
+use crate::admin_socket::answer;
 use crate::context::ManagerContext;
 use crate::issuing::tokens::replacing_token;
 
@@ -22,9 +26,18 @@ use crate::issuing::tokens::replacing_token;
 const TTL: Lifetime = Lifetime::from_minutes(5);
 
 /// Returns the route `POST /operator/{id}`, which creates a token for one client with this id and grant
-/// `admin`. The token replaces a client that has the id.
+/// `admin`. The token replaces a client that has the id. `POST /operator/{id}/check` refuses if that would destroy an
+/// identity or end a block; its body describes the identity in the user's home.
 pub(crate) fn router(context: Arc<ManagerContext>) -> Router {
-    Router::new().route("/operator/{id}", post(operator)).with_state(context)
+    Router::new()
+        .route("/operator/{id}", post(operator))
+        .route("/operator/{id}/check", post(check))
+        .with_state(context)
+}
+
+async fn check(State(context): State<Arc<ManagerContext>>, Path(id): Path<String>, body: Bytes) -> Response {
+    let checked = async { replacement::check(&context, parse_id(&id)?, &body).await };
+    answer(checked.await.map(|()| serde_json::Value::Null))
 }
 
 async fn operator(State(context): State<Arc<ManagerContext>>, Path(id): Path<String>) -> Response {
@@ -38,8 +51,11 @@ async fn operator(State(context): State<Arc<ManagerContext>>, Path(id): Path<Str
 }
 
 async fn token(context: &ManagerContext, id: &str) -> Result<JoinToken, Diagnostic> {
-    let id: NodeId = id.parse().map_err(|error: certus_pki::name::NameError| {
+    replacing_token(&context.state, &context.identity, Role::Client, parse_id(id)?, TTL).await
+}
+
+fn parse_id(id: &str) -> Result<NodeId, Diagnostic> {
+    id.parse().map_err(|error: certus_pki::name::NameError| {
         Diagnostic::new(error_code::BAD_NAME, error.to_string())
-    })?;
-    replacing_token(&context.state, &context.identity, Role::Client, id, TTL).await
+    })
 }

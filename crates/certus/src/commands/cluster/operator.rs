@@ -4,17 +4,19 @@ use std::path::Path;
 
 use certus_client::api::join;
 use certus_client::files::{NewCredentials, admin_socket, in_shell};
-use certus_client::home::{self, KnownCluster};
+use certus_client::home::{self, Home, KnownCluster};
 use certus_node::admin;
 use certus_pki::{Diagnostic, Explain, JoinToken, KeyType, NodeId, PrivateKey, Role, Root, error_code};
 use certus_runtime::clock::system_clock;
 use serde::Serialize;
+use serde_json::json;
 
 use crate::args::Operator;
 use crate::commands::cluster::init::dialable;
 use crate::context::Context;
 use crate::local;
-use crate::local::manager::DRILL_MARK;
+use crate::local::manager::{DRILL_MARK, LocalManager};
+use crate::output::format;
 use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
@@ -47,27 +49,13 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
     })?;
     let address = dialable(address);
     let id = args.id.clone().unwrap_or_else(home::operator_id);
-    // A damaged identity is one reason for this command.
-    let stored = home.identity().ok().flatten();
-    let former = stored.as_ref().map(|stored| stored.identity.clone());
-    if let Some(own) = former.as_ref().map(|former| &former.id).filter(|own| **own != id && args.id.is_none())
-    {
-        let loss = format!(
-            "Without --id, this deletes your key as {own}, and revokes any earlier certificates of {id}."
-        );
-        confirm(context, &loss, "Change your id?", format!("add --id {own} to keep your id"))?;
-    }
     // The join revokes the former certificates, so the home must be usable before it.
     let _lock = home.lock_identity()?;
+    if !args.force {
+        refuse_loss(home, &data_dir, &id).await?;
+    }
     let token = token(&data_dir, &id).await?;
     let is_pinned = |root: &Root| token.pin().matches(&root.key_hash());
-    if let Some(other) = stored.filter(|stored| !stored.bundle.roots().iter().any(is_pinned)) {
-        let loss = format!(
-            "This deletes your key as {}, which is from a cluster with another root.",
-            other.identity
-        );
-        confirm(context, &loss, "Replace it?", "add --home DIR to keep both".to_owned())?;
-    }
     let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
     let joined = join(&address, &token, Role::Client, &id, &key, &system_clock()).await;
     let joined = joined.map_err(|error| error.explain())?;
@@ -83,7 +71,7 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
     home.keep(&fresh, KnownCluster::new(&cluster, address.clone(), root)).map_err(|why| {
         why.after(
             "the operator has a new certificate that is not saved, and her former ones are revoked",
-            "repeat the command",
+            "repeat the command with --force",
         )
     })?;
     let report = Report {
@@ -94,25 +82,28 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
     };
     let text = || format!("operator  {}   saved in {}", report.operator, report.home);
     context.terminal.report(&report, text);
-    context.terminal.note(&format!(
-        "if {id} existed, its former certificates on record are revoked; --id chooses another id"
-    ));
-    if let Some(former) = former.filter(|former| *former != joined.identity) {
-        context.terminal.note(&format!("this has replaced the key of {former}, who was not revoked"));
-    }
     Ok(Exit::Done)
 }
 
-/// Asks on a terminal before the user loses a key. A script goes on, and gets a note.
-fn confirm(context: &Context, loss: &str, question: &str, hint: String) -> Result<(), Diagnostic> {
-    if !context.terminal.can_ask() {
-        return Ok(());
-    }
-    context.terminal.info(loss);
-    match inquire::Confirm::new(question).with_default(false).prompt() {
-        Ok(true) => Ok(()),
-        Ok(false) | Err(_) => Err(Diagnostic::new(error_code::USAGE, "your key was kept").hint(hint)),
-    }
+/// Refuses if the new identity would delete a working key in `home`, revoke somebody else's key, or end a block.
+async fn refuse_loss(home: &Home, data_dir: &Path, id: &NodeId) -> Result<(), Diagnostic> {
+    // An identity that cannot be read may be that of any cluster.
+    let stored = home.identity().or_else(|_| home.refuse_replacing().map(|()| None))?;
+    let own = stored.map(|stored| {
+        json!({
+            "identity": stored.identity.to_string(),
+            "serial": stored.leaf.serial.to_string(),
+            "key_hash": stored.leaf.key_hash().to_string(),
+            "is_expired": stored.leaf.not_after < format::now(),
+            "roots": Vec::from_iter(stored.bundle.roots().iter().map(|root| root.key_hash().to_string())),
+        })
+    });
+    let manager = LocalManager::at(data_dir.to_owned())?;
+    let checked = manager.post(&format!("/operator/{id}/check"), json!(own).to_string()).await;
+    checked.map_err(|why| match why.code {
+        error_code::LOCKED => Diagnostic { code: error_code::UNAVAILABLE, ..why },
+        _ => why,
+    })
 }
 
 /// Returns a token from the manager's admin socket, which only the manager's user can open.

@@ -2,7 +2,6 @@
 
 mod settings;
 
-use crate::support::approvals::on_terminal;
 use crate::support::harness::World;
 
 #[test]
@@ -14,7 +13,7 @@ fn a_lost_operator_identity_is_replaced_on_the_managers_machine() {
     std::fs::rename(&home, &lost).unwrap();
     world.run(&["cluster", "status"]).failed(1, "CT-5104");
 
-    let said = world.run(&["cluster", "operator", "--data-dir", "m1"]).ok();
+    let said = world.run(&["cluster", "operator", "--data-dir", "m1", "--force"]).ok();
     assert!(said.stdout.starts_with("operator  spiffe://prod/client/cli-"), "{}", said.stdout);
     world.run(&["cluster", "status"]).ok();
     world.run(&["token", "create", "--role", "worker"]).ok();
@@ -29,41 +28,44 @@ fn a_lost_operator_identity_is_replaced_on_the_managers_machine() {
 }
 
 #[test]
-fn no_key_is_lost_to_an_unusable_home_or_silently_to_another_cluster() {
+fn no_identity_is_destroyed_and_no_block_ends_without_force() {
     let world = World::new();
     let _manager = world.manager();
+    let create = |options: &str| world.line(&format!("cluster operators create --data-dir m1 {options}"));
     world.write("file", "");
-    assert_ne!(world.line("--home file/x cluster operators create --data-dir m1").code, 0);
-    world.line("cluster status").ok();
-
-    if test_requirements::has_program("python3") {
-        world.line("--home lab cluster init --name lab --data-dir m2 --no-start").ok();
-        let create = "--home lab cluster operators create --data-dir m1";
-        assert_eq!(on_terminal(&world, create, "n"), 2);
-        world.line("cluster status").ok();
-        assert_eq!(on_terminal(&world, create, "y"), 0);
-        world.line("--home lab cluster status").ok();
+    assert_ne!(create("--home file/x --force").code, 0);
+    for id in ["ann", "eve"] {
+        create(&format!("--home {id} --id {id}")).ok();
     }
-}
+    world.shell("cp -a ann former-ann; cp -a ann damaged; echo x > damaged/certs/cli/credentials.pem").ok();
+    // Her own key, which needs no option.
+    create("--home ann --id ann").ok();
+    world.line("cluster operators remove eve --compromised --yes").ok();
+    world.line("--home lab cluster init --name prod --data-dir m2 --no-start").ok();
 
-#[test]
-fn the_default_id_replaces_another_identity_only_after_a_question() {
-    if !test_requirements::has_program("python3") {
-        return;
+    let refusals = [
+        ("bob", "", "has another key"),
+        ("bob", " --id ann", "has another key"),
+        ("former-ann", " --id ann", "has another key"),
+        ("bob", " --id eve", "is blocked"),
+        ("ann", " --id new", "your key as spiffe://prod/client/ann"),
+        ("lab", " --id new", "another root"),
+        ("damaged", " --id new", "already has an identity"),
+    ];
+    for (home, id, cause) in refusals {
+        let key = || std::fs::read(world.path(home).join("certs/cli/credentials.pem")).ok();
+        let before = key();
+        let said = create(&format!("--home {home}{id}")).failed(1, "CT-4101").stderr;
+        assert!(said.contains(cause) && said.contains("--force"), "{home}{id}: {said}");
+        test_requirements::invariant!(key() == before, "{home}{id}");
     }
-    let world = World::new();
-    let _manager = world.manager();
-    let create = "--home ann cluster operators create --data-dir m1";
-    world.line(&format!("{create} --id bob")).ok();
-    let note = world.line(&format!("{create} --id ann")).ok().stderr;
-    assert!(note.contains("replaced the key of spiffe://prod/client/bob"), "{note}");
+    world.line("node list").ok();
+    world.line("--home ann node list").ok();
 
-    assert_eq!(on_terminal(&world, create, "n"), 2);
-    world.line("--home ann cluster status").ok();
-    world.line("cluster status").ok();
-    assert_eq!(on_terminal(&world, &format!("{create} --id ann"), "n"), 0);
-    assert_eq!(on_terminal(&world, create, "y"), 0);
-    world.line("cluster status").failed(1, "CT-1114");
+    // A revoked key is no loss.
+    create("--home eve --id new").ok();
+    create("--home lab --id eve --force").ok();
+    world.line("--home lab token create").ok();
 }
 
 #[test]

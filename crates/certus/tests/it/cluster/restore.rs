@@ -341,7 +341,7 @@ fn lost_managers_that_come_back_give_way_and_running_ones_do_not() {
     // A drill without `--drill`, beside the running cluster.
     restore(&world, &["--data-dir", "copy", "--listen", &format!("127.0.0.1:{}", port())]).ok();
     let copy = world.start("copy", "--home other manager start");
-    world.line("--home other cluster operators create --data-dir copy").ok();
+    world.line("--home other cluster operators create --data-dir copy --force").ok();
     until("the copy names the managers", || have("--home other ", 3, false), || copy.log());
     world.line("token create").ok();
     assert_eq!(copy.end(), 0);
@@ -421,7 +421,7 @@ fn i10_a_distrusted_issuer_and_an_ended_root_stay_out_or_are_named() {
     world.line("cluster root rotate").ok();
     world.line("cluster root rotate --finish --force --yes").ok();
     let _manager = lose(&world, manager, &[]);
-    world.line("cluster operators create --data-dir m1").ok();
+    world.line("cluster operators create --data-dir m1 --force").ok();
     let is_named =
         || world.line("cluster status").stdout.contains("was ended after the backup, and is trusted again");
     until("the status names the root", is_named, || db.log());
@@ -485,7 +485,7 @@ fn i10_the_status_keeps_what_the_operator_knows_of_a_stolen_root() {
         world.line(format!("cluster root rotate {option}").trim()).ok();
         world.line("cluster status");
         let _manager = lose(&world, manager, &[]);
-        world.line("cluster operators create --data-dir m1").ok();
+        world.line("cluster operators create --data-dir m1 --force").ok();
         let status = world.line("cluster status").stdout;
         assert!(status.contains(". repeat-lost:"), "{status}");
         assert_eq!(status.contains(". replace-root:"), is_stolen, "{status}");

@@ -172,7 +172,7 @@ fn nodes_return_to_a_backup_from_before_the_signature_and_a_signed_rotation() {
     app.end();
     let app = world.start("app", "worker start --id app --config app.yaml");
     until("the workers talk", || is_reached(here), || app.log());
-    world.line("cluster operators create --data-dir m2").ok();
+    world.line("cluster operators create --data-dir m2 --force").ok();
     let has_renewed = || {
         world.line("approve --restored --yes");
         company_accepts(&world, "app/certs/worker-app/node.crt")
@@ -240,7 +240,7 @@ fn i10_a_worker_that_missed_a_restore_follows_the_next_rotation() {
     until("the rotation is finished", is_finished, || app.log());
     web.end();
     let _manager = restore(&world, manager);
-    world.line("cluster operators create --data-dir m2").ok();
+    world.line("cluster operators create --data-dir m2 --force").ok();
     // If the end of the former root came back later, it would finish the rotation at once.
     until(
         "the status asks for a rotation",

@@ -461,7 +461,7 @@ impl Stage {
         self.start_first();
         let world = &self.group.world;
         if world.run(&["node", "list"]).code != 0 {
-            world.run(&["cluster", "operator", "--data-dir", &id]).ok();
+            world.run(&["cluster", "operator", "--data-dir", &id, "--force"]).ok();
         }
         let approve = || world.run(&["approve", "--restored", "--yes"]);
         for worker in ["door", "web-1", "web-2"] {

@@ -150,7 +150,7 @@ fn restore(group: &mut Group, events: &Events, sleepers: &Sleepers<'_>) {
         group.world.run(&[&["cluster", "restore", "backup"][..], &with_passphrase, &listen].concat()).ok();
         group.start(&id);
     });
-    group.world.run(&["cluster", "operators", "create", "--data-dir", &id]).ok();
+    group.world.run(&["cluster", "operators", "create", "--data-dir", &id, "--force"]).ok();
     let running: Vec<&str> = sleepers.running().chain(["web-1", "web-2"]).collect();
     let are_known = || {
         let connected = group.world.run(&["node", "list", "--connected"]).stdout;

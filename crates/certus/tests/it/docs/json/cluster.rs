@@ -271,7 +271,7 @@ pub(super) fn managers(book: &Book) {
     drop(third);
     let fourth = joined("m4", &[]);
     until("m4 votes", || vote("m4"), || first.log());
-    world.line("cluster operators create --data-dir m1 --id ann").ok();
+    world.line("cluster operators create --data-dir m1 --id ann --force").ok();
     drop(fourth);
     book.holds("certus cluster status without a majority", &world.line("cluster status --json").json());
     ask("certus manager allow-reads", &["manager", "allow-reads", "ann", "--data-dir", "m1"]);
