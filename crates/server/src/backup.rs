@@ -5,6 +5,7 @@
 
 mod absent_keys;
 mod client;
+mod directory;
 mod encryption;
 mod error;
 mod export;
@@ -14,7 +15,8 @@ mod records;
 mod restore;
 
 pub use absent_keys::{AbsentKey, KeyOf};
-pub use client::{BackupOptions, backup, record_backup, remove_unfinished};
+pub use client::{BackupOptions, backup, record_backup};
+pub use directory::{newest_in, remove_old};
 pub use error::BackupError;
 pub(crate) use export::router;
 pub use fuzz::fuzz_reader;

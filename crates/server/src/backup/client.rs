@@ -9,13 +9,13 @@ use axum::http::StatusCode;
 use certus_client::files::admin_socket;
 use certus_node::admin::{self, Streamed};
 use certus_os::files::replace;
-use certus_pki::Passphrase;
+use certus_pki::{Passphrase, UnixTime};
 use certus_raft::storage::blocking;
 
-use super::BackupError;
 use super::encryption::{BACKUP_FORMAT, BackupKey, FIRST_FORMAT, Head};
 use super::read::{self, Backup, Hashing, Progress};
 use super::records::Discard;
+use super::{BackupError, directory};
 
 /// The options of a backup.
 #[derive(Clone)]
@@ -25,6 +25,8 @@ pub struct BackupOptions {
     pub data_dir: PathBuf,
     /// The backup file.
     pub file: PathBuf,
+    /// If set, `file` is a directory, in which the backup is named by this time, its cluster and its manager.
+    pub named_at: Option<UnixTime>,
     /// The passphrase that encrypts it.
     pub passphrase: Passphrase,
     /// If true, an existing file is replaced.
@@ -34,7 +36,20 @@ pub struct BackupOptions {
 impl BackupOptions {
     /// Creates the options for a new file.
     pub fn new(data_dir: PathBuf, file: PathBuf, passphrase: Passphrase) -> BackupOptions {
-        BackupOptions { data_dir, file, passphrase, force: false }
+        BackupOptions { data_dir, file, named_at: None, passphrase, force: false }
+    }
+
+    /// Returns the file of a backup that was made with these options.
+    pub fn file_of(&self, backup: &Backup) -> PathBuf {
+        self.named_at
+            .map_or_else(|| self.file.clone(), |time| self.file.join(directory::name_of(backup, time)))
+    }
+
+    fn refuse_replacing(&self, file: &Path) -> Result<(), BackupError> {
+        match !self.force && fs::symlink_metadata(file).is_ok() {
+            true => Err(BackupError::Exists { path: file.to_owned(), data: false }),
+            false => Ok(()),
+        }
     }
 }
 
@@ -56,11 +71,14 @@ async fn backup_with_progress(
     options: &BackupOptions,
     progress: &mut (dyn FnMut(Progress) + Send),
 ) -> Result<Backup, BackupError> {
-    let file = &options.file;
-    if !options.force && fs::symlink_metadata(file).is_ok() {
-        return Err(BackupError::Exists { path: file.clone(), data: false });
-    }
-    let temporary = temporary(file);
+    let temporary = match options.named_at {
+        Some(time) => {
+            // Remove unfinished backups first, because they may fill the disk.
+            remove_unfinished(&options.file);
+            temporary(&options.file.join(directory::provisional_name(time)?))
+        }
+        None => options.refuse_replacing(&options.file).map(|()| temporary(&options.file))?,
+    };
     let made = write_and_verify(options, &temporary, progress).await;
     if made.is_err() {
         let _ = fs::remove_file(&temporary);
@@ -95,13 +113,13 @@ async fn write_and_verify(
         let (head, input) = read::open(temporary)?;
         read::read_with(&key, head, input, &mut Discard, |rows| progress(Progress::Checking { rows }))
     })?;
+    let path = options.file_of(&backup);
     if (backup.bytes, &backup.sha256) != (bytes, &written) {
-        let path = options.file.clone();
         let actual = backup.sha256;
         return Err(BackupError::ReadBack { path, expected: written, actual });
     }
-    let renaming = |error| BackupError::io("put in place", &options.file, error);
-    replace::rename(temporary, &options.file).map_err(renaming)?;
+    options.refuse_replacing(&path)?;
+    replace::rename(temporary, &path).map_err(|error| BackupError::io("put in place", &path, error))?;
     Ok(backup)
 }
 
@@ -165,13 +183,12 @@ pub async fn record_backup(data_dir: &Path) -> Result<(), BackupError> {
     }
 }
 
-/// Removes the temporary backup files that killed processes left in `directory`. `is_backup` selects them by
-/// their final name. A file that a running process has locked stays.
-pub fn remove_unfinished(directory: &Path, is_backup: fn(&str) -> bool) {
-    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+/// Removes the temporary backup files that killed processes left in `dir`. A file that a running process has locked stays.
+fn remove_unfinished(dir: &Path) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let is_unfinished =
-            name.to_str().and_then(|name| name.strip_suffix(UNFINISHED)).is_some_and(is_backup);
+            name.to_str().and_then(|name| name.strip_suffix(UNFINISHED)).is_some_and(directory::is_name);
         if is_unfinished
             && OpenOptions::new().write(true).open(entry.path()).is_ok_and(|file| file.try_lock().is_ok())
         {

@@ -12,6 +12,7 @@ use certus_raft::storage::StorageError;
 use certus_raft::{OpenError, SnapshotError};
 
 use crate::keys::KeysError;
+use crate::keys::key_wrap::LockError;
 use crate::state::replicated_state::StateError;
 
 /// A backup could not be made, read or restored.
@@ -117,6 +118,14 @@ pub enum BackupError {
         path: PathBuf,
         /// True for a data directory that is not empty, false for a backup file.
         data: bool,
+    },
+    /// A directory has backups of several clusters, so its newest backup may be that of the wrong one.
+    #[error("{} has backups of several clusters", .path.display())]
+    SeveralClusters {
+        /// The directory.
+        path: PathBuf,
+        /// The name of the newest backup of each cluster.
+        newest: Vec<String>,
     },
     /// The manager's admin socket does not respond.
     #[error("the manager of this directory does not respond")]
@@ -246,6 +255,9 @@ impl Explain for BackupError {
             BackupError::Exists { path, data: true } => new(error_code::ALREADY_EXISTS)
                 .compared("a directory that does not exist, or is empty", path.display())
                 .hint("restore to another --data-dir: an existing manager is never overwritten"),
+            BackupError::SeveralClusters { newest, .. } => new(error_code::USAGE)
+                .fact("the newest", newest.join(", "))
+                .hint("name the file instead of the directory"),
             BackupError::NoManager(error) => new(error_code::UNREACHABLE)
                 .fact("socket", error.path.display())
                 .fact("because", &error.error)
@@ -257,8 +269,13 @@ impl Explain for BackupError {
             BackupError::Files(error) => error.explain(),
             // The manager does not run yet, so it cannot be unlocked.
             BackupError::Keys(error @ KeysError::Locked { .. }) => error.explain().hint(
-                "certus cluster restore FILE --unlock-file FILE: the unlock key at the time of the backup",
+                "add --unlock-file FILE: an older version made this backup, which needs the unlock key of its time",
             ),
+            BackupError::Keys(error @ KeysError::Lock(LockError::WrongKey { .. })) => {
+                Diagnostic::new(error_code::WRONG_PASSPHRASE, error.to_string())
+                    .compared("the unlock key at the time of the backup", "another one")
+                    .hint("an older version made this backup: use the unlock key of its time, or a newer backup")
+            }
             BackupError::Keys(error @ (KeysError::RootOffline { .. } | KeysError::RootNotHere { .. })) => {
                 error
                     .explain()

@@ -25,10 +25,10 @@ use zeroize::Zeroizing;
 
 use super::encryption::{BackupKey, FIRST_FORMAT, HEAD, Head, Sealer};
 use super::records::{self, Kind, LISTS, Manifest, RECORD_HEAD, Unconfirmed, is_plain_name};
-use super::{BackupError, absent_keys};
+use super::{BackupError, absent_keys, directory};
 use crate::context::ManagerContext;
 use crate::keys::signing_root::signing_root;
-use crate::keys::{KeysError, ManagerDir};
+use crate::keys::{CLUSTER_KEY, KeysError, ManagerDir};
 use crate::state::replicated_state::StateError;
 
 /// The maximum number of concurrent backups: each backup keeps old pages from being freed, and reads the
@@ -129,7 +129,11 @@ impl Export {
     ) -> Result<Export, BackupError> {
         // The secrets come first: an issuer is recorded before its files are written, so the rows read
         // afterwards include every issuer whose key is in the backup.
-        let secrets = secrets(&context.dir)?;
+        let mut secrets = secrets(&context.dir)?;
+        // A backup must outlive the unlock key, so only its own passphrase encrypts the cluster key.
+        let cluster_key = context.dir.cluster_key().map_err(BackupError::Keys)?;
+        secrets.retain(|(name, _)| name != CLUSTER_KEY);
+        secrets.push((CLUSTER_KEY.to_owned(), Zeroizing::new(cluster_key.reveal().to_vec())));
         let lists = if head.format() == FIRST_FORMAT { Vec::new() } else { lists(&context.dir)? };
         let (view, unconfirmed) = match is_confirmed {
             true => (context.state.replica.view().map_err(BackupError::Storage)?, None),
@@ -140,6 +144,8 @@ impl Export {
         let cluster = cluster.ok_or_else(|| BackupError::Refused { why: "there is no cluster".into() })?;
         check_keys(&context.dir, &view)?;
         let (term, applied) = certus_raft::applied_in(&view).map_err(BackupError::Rows)?;
+        let restore = certus_ca::journal::last_restore(&view).map_err(BackupError::Store)?;
+        let is_drill = restore.is_some_and(|restore| restore.is_drill);
         let manifest = Manifest {
             cluster: cluster.name.to_string(),
             generation: cluster.epoch.generation,
@@ -151,6 +157,8 @@ impl Export {
             applied,
             unconfirmed,
             absent_keys: absent_keys::list(&context.dir, &view, made_at)?,
+            autolock: context.dir.autolock(),
+            cluster_id: Some(directory::cluster_id(&cluster_key, is_drill)),
         };
         let mut writer = Writer::new(head, key)?;
         writer.manifest(&manifest)?;

@@ -45,6 +45,8 @@ pub struct Backup {
     /// The index of the last log entry that it includes.
     pub(crate) applied: u64,
     pub(crate) unconfirmed: Option<Unconfirmed>,
+    pub(crate) autolock: bool,
+    pub(crate) cluster_id: Option<String>,
 }
 
 impl Backup {
@@ -96,6 +98,13 @@ pub fn verify(
     read_with(&key, head, input, &mut Discard, |rows| progress(Progress::Checking { rows }))
 }
 
+/// Returns the name of a backup's cluster, without reading its rows.
+pub(crate) fn cluster_of(file: &Path, passphrase: &Passphrase) -> Result<String, BackupError> {
+    let (head, input) = open(file)?;
+    let key = BackupKey::of(&head, passphrase)?;
+    Ok(records::manifest(Opener::new(head, &key, input)?)?.cluster)
+}
+
 /// Reads the header of a backup; returns it with the rest of the file.
 pub(crate) fn open(file: &Path) -> Result<(Head, Hashing<BufReader<File>>), BackupError> {
     let opened = File::open(file).map_err(|error| BackupError::io("open", file, error))?;
@@ -136,6 +145,8 @@ fn describe_backup(manifest: Manifest, totals: Totals, secrets: usize, bytes: u6
         term: manifest.term,
         applied: manifest.applied,
         unconfirmed: manifest.unconfirmed,
+        autolock: manifest.autolock,
+        cluster_id: manifest.cluster_id,
     }
 }
 

@@ -61,6 +61,12 @@ pub(crate) struct Manifest {
     pub(crate) unconfirmed: Option<Unconfirmed>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) absent_keys: Vec<AbsentKey>,
+    /// True if the manager had autolock. The backup has the plain cluster key, and a restore locks it again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) autolock: bool,
+    /// Tells clusters of one name apart. Older managers write none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster_id: Option<String>,
 }
 
 /// The point after which no majority has confirmed the rows. They include the manager's whole log.
@@ -136,12 +142,8 @@ pub(crate) fn read<R: Read>(
     sink: &mut dyn Sink,
     mut on_progress: impl FnMut(u64),
 ) -> Result<(Manifest, Totals, usize), BackupError> {
-    let mut input = Records { opener, chunk: Zeroizing::new(Vec::new()), at: 0 };
-    let (kind, bytes) = input.next()?;
-    if kind != Kind::Manifest as u8 {
-        return Err(BackupError::record("a manifest", kind));
-    }
-    let manifest: Manifest = json(&bytes)?;
+    let mut input = Records::new(opener);
+    let manifest = input.manifest()?;
     let mut secrets = 0;
     let mut verifier = SnapshotVerifier::default();
     let mut tables = BTreeMap::new();
@@ -183,6 +185,11 @@ pub(crate) fn read<R: Read>(
     }
 }
 
+/// Reads only the manifest of a backup.
+pub(crate) fn manifest<R: Read>(opener: Opener<R>) -> Result<Manifest, BackupError> {
+    Records::new(opener).manifest()
+}
+
 /// Builds the totals for the end record.
 pub(crate) fn totals(rows: u64, hash: Sha256, tables: BTreeMap<Table, u64>) -> Totals {
     let tables = tables.into_iter().map(|(table, rows)| (table.name().to_owned(), rows)).collect();
@@ -217,6 +224,17 @@ struct Records<R> {
 }
 
 impl<R: Read> Records<R> {
+    fn new(opener: Opener<R>) -> Records<R> {
+        Records { opener, chunk: Zeroizing::new(Vec::new()), at: 0 }
+    }
+
+    fn manifest(&mut self) -> Result<Manifest, BackupError> {
+        match self.next()? {
+            (kind, bytes) if kind == Kind::Manifest as u8 => json(&bytes),
+            (kind, _) => Err(BackupError::record("a manifest", kind)),
+        }
+    }
+
     fn next(&mut self) -> Result<(u8, Zeroizing<Vec<u8>>), BackupError> {
         let mut head = [0; RECORD_HEAD];
         self.fill(&mut head)?;

@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use certus_ca::Effects;
 use certus_ca::journal::Waiting;
 use certus_ca::store::Store;
-use certus_client::files::{NewCredentials, NodeDir};
+use certus_client::files::{KeyLock, NewCredentials, NodeDir};
 use certus_hsm::{CaKey, KeyPlace};
 use certus_os::files::replace::sync_dir;
 use certus_pki::{
@@ -53,7 +53,8 @@ pub struct RestoreOptions {
     pub data_dir: PathBuf,
     /// The address to listen on; by default that of the backup's manager.
     pub listen: Option<SocketAddr>,
-    /// The unlock key of the manager, if autolock was on when the backup was made.
+    /// The unlock key of the restored manager. Without it, a manager that had autolock is locked with the passphrase.
+    /// An older backup has a locked cluster key, which this must open.
     pub unlock: Option<Arc<Passphrase>>,
     /// The new generation; by default the time in seconds.
     pub generation: Option<u64>,
@@ -74,6 +75,11 @@ pub struct RestoreOptions {
 }
 
 impl RestoreOptions {
+    /// Returns the unlock key of the manager that is restored from `backup`, if it has autolock.
+    pub fn unlock_key(&self, backup: &Backup) -> Option<&Passphrase> {
+        self.unlock.as_deref().or(backup.autolock.then_some(&self.passphrase))
+    }
+
     /// Creates the options for a manager that listens on the address in the backup.
     pub fn new(file: PathBuf, passphrase: Passphrase, data_dir: PathBuf) -> RestoreOptions {
         RestoreOptions {
@@ -180,7 +186,9 @@ async fn restore_with_progress(
     discard(unfinished.path())?;
     let started = build(options, &backup, &by, key, &unfinished, clock, progress).await?;
     let fresh = NewCredentials { key: &started.key, chain: &started.chain, bundle: &started.bundle };
-    node_dir.identity(Role::Manager, &by.id).store(&fresh).map_err(BackupError::Files)?;
+    let lock = unfinished.cluster_key().and_then(|key| key.passphrase(&by.cluster).map_err(KeysError::Seal));
+    let lock = KeyLock::new(lock.map_err(BackupError::Keys)?, options.unlock_key(&backup).is_some());
+    node_dir.identity(Role::Manager, &by.id).under(lock).store(&fresh).map_err(BackupError::Files)?;
     let manager_dir = ManagerDir::of(&options.data_dir);
     // The restore takes effect with this rename.
     let moved = unfinished.rename_to(&manager_dir);
@@ -232,6 +240,10 @@ async fn build(
     if dir.cluster_key().is_err() {
         open_cluster_key(dir, options.unlock.as_deref())?;
     }
+    if options.dry_run_in.is_none() {
+        let write = || dir.write_cluster_key(&by.cluster, &dir.cluster_key()?, options.unlock_key(backup));
+        blocking(write).map_err(BackupError::Keys)?;
+    }
     let state = open_state(dir, clock).await?;
     let started = begin(&state, dir, options, by, backup).await;
     let closed = state.replica.shutdown().await;
@@ -276,7 +288,7 @@ impl Drop for Scratch {
     }
 }
 
-/// Opens the cluster key of the backup, like a manager at its start.
+/// Opens the locked cluster key of an older backup, like a manager at its start.
 fn open_cluster_key(manager_dir: &ManagerDir, unlock: Option<&Passphrase>) -> Result<(), BackupError> {
     let key = match (manager_dir.stored_cluster_key().map_err(BackupError::Keys)?, unlock) {
         (StoredKey::Plain(key), _) => key,
@@ -336,9 +348,7 @@ fn write_content(
     blocking(|| {
         let storage = Storage::in_directory(&manager_dir.store()).map_err(BackupError::Storage)?;
         let (head, input) = read::open(&options.file)?;
-        let is_dry_run = options.dry_run_in.is_some();
-        let mut sink =
-            RestoreSink { manager_dir, is_dry_run, storage: &storage, queued: Vec::new(), end: None };
+        let mut sink = RestoreSink { manager_dir, storage: &storage, queued: Vec::new(), end: None };
         let of = checked.rows;
         let seen = |rows| progress(Progress::Restoring { rows, of });
         let filled = read::read_with(key, head, input, &mut sink, seen)?;
@@ -362,7 +372,6 @@ fn write_content(
 /// Writes the content of a backup to a new manager's directory.
 struct RestoreSink<'a> {
     manager_dir: &'a ManagerDir,
-    is_dry_run: bool,
     storage: &'a Storage,
     /// Rows to be written in one transaction.
     queued: Vec<QueuedRows>,
@@ -401,8 +410,8 @@ impl From<StorageError> for BackupError {
 
 impl Sink for RestoreSink<'_> {
     fn secret(&mut self, name: &str, content: &[u8]) -> Result<(), BackupError> {
-        // Keep the plaintext cluster key in memory: a killed dry run must not leave it on disk.
-        if self.is_dry_run && name == CLUSTER_KEY && content.len() == SealingKey::BYTES {
+        // Keep the plaintext cluster key in memory: neither a dry run nor a manager with autolock may have it on disk.
+        if name == CLUSTER_KEY && content.len() == SealingKey::BYTES {
             let key = SealingKey::from_bytes(content).map_err(KeysError::Seal).map_err(BackupError::Keys)?;
             self.manager_dir.hold(key);
             return Ok(());

@@ -39,6 +39,8 @@ fn manifest() -> Manifest {
         applied: 42,
         unconfirmed: None,
         absent_keys: Vec::new(),
+        autolock: false,
+        cluster_id: None,
     }
 }
 

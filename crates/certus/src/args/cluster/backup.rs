@@ -19,13 +19,13 @@ Examples:
   certus cluster backup /mnt/safe/prod-$(date +%F).backup --passphrase-file backup.pass --json
       for a timer: prints revision, generation, rows, bytes, sha256 and duration
   certus cluster backup /mnt/safe --keep 14 --passphrase-file backup.pass
-      a file named by the time, beside the 13 before it"
+      a new file, beside the 13 before it of this manager"
 )]
 pub(crate) struct Backup {
-    /// File to write; in a directory, a file named by the time
+    /// File to write; in a directory, a file named by the time, the cluster and the manager
     #[arg(value_name = "FILE|DIR")]
     pub(crate) file: PathBuf,
-    /// Keep only this many backups in the directory; older ones are removed once the new one is complete
+    /// Keep only this many backups of this manager in the directory; older ones are removed once the new one is complete
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) keep: Option<u32>,
     /// The manager's data directory [default: $CERTUS_HOME/manager]
@@ -58,7 +58,7 @@ Examples:
       a drill beside the running cluster"
 )]
 pub(crate) struct Restore {
-    /// Backup file; in a directory, the newest one that is named by its time
+    /// Backup file; in a directory with the backups of one cluster, the newest one that is named by its time
     #[arg(value_name = "FILE|DIR")]
     pub(crate) file: PathBuf,
     /// Data directory of the restored manager; must be empty or absent [default: $CERTUS_HOME/manager]
@@ -91,7 +91,7 @@ pub(crate) struct Restore {
     /// File with the passphrase in its first line; `-` reads standard input [default: prompt]
     #[arg(long, value_name = "FILE")]
     pub(crate) passphrase_file: Option<PathBuf>,
-    /// File with the manager's unlock key, if autolock was on when the backup was made
+    /// File with the unlock key for the restored manager [default with autolock: the backup's passphrase]
     #[arg(long, value_name = "FILE")]
     pub(crate) unlock_file: Option<PathBuf>,
     /// PKCS#11 token for the issuers' keys, or the word `file` [default: as in the backup]

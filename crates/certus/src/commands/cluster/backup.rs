@@ -1,10 +1,9 @@
 //! `certus cluster backup`: writes an encrypted backup and reads it back.
 
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use certus_pki::{Diagnostic, Explain, Passphrase, Sha256, UnixTime, error_code};
+use certus_pki::{Diagnostic, Explain, Passphrase, Sha256, error_code};
 use certus_server::backup::{self, AbsentKey, BackupError, BackupOptions, KeyOf, Progress};
 use serde::Serialize;
 
@@ -71,22 +70,18 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
             .compared("the data directory of a manager of this machine", data_dir.display())
             .hint("add --data-dir DIR"));
     }
-    let directory = args.file.is_dir().then(|| args.file.clone());
-    if args.keep.is_some() && directory.is_none() {
+    let is_directory = args.file.is_dir();
+    if args.keep.is_some() && !is_directory {
         return Err(Diagnostic::new(error_code::USAGE, "--keep needs a directory, not a file")
             .compared("an existing directory", args.file.display())
             .hint("create the directory, or leave out --keep"));
     }
-    let file = directory.as_ref().map_or(args.file, |directory| directory.join(dated_name(format::now())));
-    output_file::refuse_input(&file, args.passphrase_file.as_deref().as_slice())?;
-    output_file::refuse_losing_key(&file, &[])?;
+    output_file::refuse_input(&args.file, args.passphrase_file.as_deref().as_slice())?;
+    output_file::refuse_losing_key(&args.file, &[])?;
     let passphrase = passphrase(context, args.passphrase_file.as_deref(), true)?;
-    let mut options = BackupOptions::new(data_dir, file.clone(), passphrase);
+    let mut options = BackupOptions::new(data_dir, args.file, passphrase);
+    options.named_at = is_directory.then(format::now);
     options.force = args.force;
-    if let Some(directory) = &directory {
-        // Remove unfinished backups first, because they may fill the disk.
-        backup::remove_unfinished(directory, is_dated);
-    }
     let begin = Instant::now();
     let made = backup::backup(&options, show_progress(context.terminal)).await;
     context.terminal.progress("");
@@ -98,20 +93,17 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
     if let Err(error) = backup::record_backup(&options.data_dir).await {
         context.terminal.note(&error.to_string());
     }
-    let removed = match (&directory, args.keep) {
-        (Some(directory), Some(keep)) => remove_old(directory, &file, keep as usize).map_err(|why| {
-            why.after(
-                format!("the backup {} is written and checked", file.display()),
-                "delete the older ones by hand",
-            )
-        })?,
-        _ => Vec::new(),
-    };
+    let file = options.file_of(&made);
+    let removed = args.keep.map(|keep| backup::remove_old(&options.file, &file, keep as usize)).transpose();
+    let removed = removed.map_err(|error| {
+        let done = format!("the backup {} is written and checked", file.display());
+        error.explain().after(done, "delete the older ones by hand")
+    })?;
     let report = Report {
         file: file.display().to_string(),
         backup: BackupData::of(&made),
         took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
-        removed,
+        removed: removed.iter().flatten().map(|old| old.display().to_string()).collect(),
     };
     let text = || {
         format!(
@@ -129,59 +121,18 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
     Ok(Exit::Done)
 }
 
-const DATED: (&str, &str) = ("certus-", ".backup");
-
-/// Returns the name of a backup made at `time`. Names sort by time.
-fn dated_name(time: UnixTime) -> String {
-    let (prefix, suffix) = DATED;
-    format!("{prefix}{}{suffix}", time.to_string().replace(':', "-"))
-}
-
-/// Returns true if [`dated_name`] makes this name.
-fn is_dated(name: &str) -> bool {
-    let time = name.strip_prefix(DATED.0).and_then(|rest| rest.strip_suffix(DATED.1)?.split_once('T'));
-    let time = time.and_then(|(day, time)| format!("{day}T{}", time.replace('-', ":")).parse().ok());
-    time.is_some_and(|time| dated_name(time) == name)
-}
-
-/// Returns the backups in `directory` that were named by their time, oldest first.
-fn dated_backups(directory: &Path) -> Result<Vec<PathBuf>, Diagnostic> {
-    let entries = std::fs::read_dir(directory).map_err(|error| file_error("read", directory, &error))?;
-    let has_date = |path: &PathBuf| path.file_name().and_then(OsStr::to_str).is_some_and(is_dated);
-    let mut backups: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(has_date).collect();
-    backups.sort_unstable();
-    Ok(backups)
-}
-
-fn file_error(verb: &str, path: &Path, error: &std::io::Error) -> Diagnostic {
-    Diagnostic::new(error_code::FILE, format!("cannot {verb} {}", path.display()))
-        .fact("the system says", error)
-}
-
 /// Returns `path`, or the newest backup in it if it is a directory.
-pub(crate) fn file_or_newest(path: &Path) -> Result<PathBuf, Diagnostic> {
+pub(crate) fn file_or_newest(path: &Path, passphrase: &Passphrase) -> Result<PathBuf, Diagnostic> {
     if !path.is_dir() {
         return Ok(path.to_owned());
     }
-    dated_backups(path)?.pop().ok_or_else(|| {
+    backup::newest_in(path, passphrase).map_err(|error| error.explain())?.ok_or_else(|| {
         Diagnostic::new(
             error_code::FILE,
             format!("{} has no backup that is named by its time", path.display()),
         )
         .hint("name the file")
     })
-}
-
-/// Removes the oldest dated backups until `keep` remain, `new` among them. Other files are not touched.
-fn remove_old(directory: &Path, new: &Path, keep: usize) -> Result<Vec<String>, Diagnostic> {
-    let mut backups = dated_backups(directory)?;
-    // The new backup need not have the latest name: a clock may have been ahead.
-    backups.retain(|backup| backup != new);
-    backups.truncate((backups.len() + 1).saturating_sub(keep));
-    for backup in &backups {
-        std::fs::remove_file(backup).map_err(|error| file_error("remove the old backup", backup, &error))?;
-    }
-    Ok(backups.iter().map(|backup| backup.display().to_string()).collect())
 }
 
 /// Formats cluster, epoch, time and manager of a backup.

@@ -58,6 +58,9 @@ struct Report {
     /// True if this user's certificate is in the backup; `None` without an identity of the cluster.
     #[serde(skip)]
     own_certificate: Option<bool>,
+    /// This user's id in the cluster.
+    #[serde(skip)]
+    own_id: Option<NodeId>,
 }
 
 /// The address of a drill: no manager has this port by default.
@@ -68,7 +71,8 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     let progress = show_progress(context.terminal);
     // No directory has the empty path, so `--verify` finds none in use.
     let data_dir = if args.verify { PathBuf::new() } else { context.data_dir(args.data_dir, "manager")? };
-    let mut options = RestoreOptions::new(file_or_newest(&args.file)?, passphrase, data_dir.clone());
+    let file = file_or_newest(&args.file, &passphrase)?;
+    let mut options = RestoreOptions::new(file, passphrase, data_dir.clone());
     options.listen = if args.drill { Some(drill_address(args.listen)?) } else { args.listen };
     options.is_drill = args.drill;
     options.generation = args.generation;
@@ -116,6 +120,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
                 restored.operator.iter().flat_map(|record| record.previous.iter().chain([&record.newest]));
             recorded.map(|cert| cert.serial).any(|serial| serial == own.leaf.serial)
         }),
+        own_id: own.as_ref().map(|own| own.identity.id.clone()),
         data_dir: data_dir.display().to_string(),
         manager: restored.manager.to_string(),
         generation: restored.epoch.generation,
@@ -152,11 +157,10 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     }
     let mut steps =
         if args.drill { drill_steps(&data_dir) } else { steps(&report, &restored, &args.distrust) };
-    if options.unlock.is_some() {
-        steps.insert(
-            1,
-            format!("certus node unlock --data-dir {}   if it starts locked", in_shell(&data_dir)),
-        );
+    if options.unlock_key(&restored.backup).is_some() {
+        let key =
+            if options.unlock.is_some() { "the key of --unlock-file" } else { "the backup's passphrase" };
+        steps.insert(1, format!("certus node unlock --data-dir {}   with {key}", in_shell(&data_dir)));
     }
     let labels = std::iter::once("next").chain(std::iter::repeat("then"));
     let first: String = labels.zip(steps).map(|(label, step)| format!("\n{label:<9} {step}")).collect();
@@ -228,13 +232,13 @@ fn steps(report: &Report, restored: &Restored, distrusted: &[NodeId]) -> Vec<Str
         None if restored.had_journal => Some("for an admin who can approve"),
         None => Some("only if no admin has a certificate that is older than the backup"),
     };
-    // The default id may be that of another admin, whose key it would replace.
-    let own = restored
-        .operator
-        .as_ref()
-        .filter(|own| own.admitted_by.is_some() && report.own_certificate == Some(false));
-    let id = own.map(|own| format!(" --id {}", own.identity.id)).unwrap_or_default();
-    steps.extend(why.map(|why| format!("certus cluster operators create --data-dir {dir}{id}   {why}")));
+    let id = report.own_id.as_ref().filter(|own| **own != certus_client::home::operator_id());
+    let id = id.map(|own| format!(" --id {own}")).unwrap_or_default();
+    // To the restored manager, an identity below a later root is that of another cluster.
+    let force = if report.root_replaced.is_some() { " --force" } else { "" };
+    steps.extend(
+        why.map(|why| format!("certus cluster operators create --data-dir {dir}{id}{force}   {why}")),
+    );
     if report.root_replaced == Some(RootReplaced::NodesRefuse) {
         steps.push(format!(
             "{}   before any node joins, if the root's key was stolen",

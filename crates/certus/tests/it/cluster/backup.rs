@@ -7,7 +7,7 @@ use std::process::Command;
 
 use test_requirements::invariant;
 
-use crate::support::harness::{Daemon, World, until};
+use crate::support::harness::{Daemon, World, port, until};
 
 const BACKUP: [&str; 7] =
     ["cluster", "backup", "prod.backup", "--data-dir", "m1", "--passphrase-file", "pass"];
@@ -213,44 +213,63 @@ fn a_single_or_running_manager_is_not_recovered() {
     assert_eq!((generation(&world), manager.end()), (0, 0));
 }
 
+/// Backs up the manager in `data_dir` to the directory `safe`. Returns the name of the file.
+fn back_up_to_directory(world: &World, data_dir: &str, keep: u32) -> String {
+    let backup =
+        format!("cluster backup safe --keep {keep} --data-dir {data_dir} --passphrase-file pass --json");
+    world.line(&backup).ok().json()["file"].as_str().unwrap().strip_prefix("safe/").unwrap().to_owned()
+}
+
+/// Gives a backup in `safe` the date `day`, and with `has_origin` false the name that older managers gave it.
+fn redate(world: &World, name: &str, day: &str, has_origin: bool) -> String {
+    let origin = if has_origin { name.split_once('Z').unwrap().1 } else { ".backup" };
+    let new = format!("certus-{day}T00-00-00Z{origin}");
+    fs::rename(world.path("safe").join(name), world.path("safe").join(&new)).unwrap();
+    new
+}
+
 #[test]
 fn a_directory_keeps_the_newest_backups_and_every_other_file() {
     let world = World::new();
     let _manager = world.manager();
     world.write("pass", "correct horse\n");
     fs::create_dir(world.path("safe")).unwrap();
-    let old = ["certus-2020-01-01T00-00-00Z.backup", "certus-2020-01-02T00-00-00Z.backup"];
-    for name in old.iter().chain(&["by-hand.backup"]) {
-        world.write(&format!("safe/{name}"), "older");
-    }
-    let backup = ["cluster", "backup", "safe", "--data-dir", "m1", "--passphrase-file", "pass"];
-    let made = world.run(&[&backup[..], &["--keep", "2", "--json"]].concat()).ok().json();
-    assert_eq!(made["removed"].as_array().unwrap().len(), 1, "{made}");
-    let names = names(&world.path("safe"));
-    assert!(names.len() == 3 && names[0] == "by-hand.backup" && names[1] == old[1], "{names:?}");
-    assert!(made["file"].as_str().unwrap().ends_with(&names[2]), "{made}");
-    let verify =
-        ["cluster", "restore", &format!("safe/{}", names[2]), "--verify", "--passphrase-file", "pass"];
-    world.run(&verify).ok();
+    world.write("safe/certus-before-upgrade.backup", "older");
+    let days = [("2019-01-01", false), ("2020-01-01", true), ("2020-01-02", true)];
+    let [without_origin, _, second] =
+        days.map(|(day, has_origin)| redate(&world, &back_up_to_directory(&world, "m1", 9), day, has_origin));
+    let new = back_up_to_directory(&world, "m1", 2);
+    assert!(new.contains("-prod-"), "{new}");
+    invariant!(
+        names(&world.path("safe")) == [&without_origin[..], &second, &new, "certus-before-upgrade.backup"]
+    );
+    let verified = world.line("cluster restore safe --verify --passphrase-file pass --json").ok().json();
+    assert_eq!(verified["file"], format!("safe/{new}"));
 
     let refused = world.run(&["cluster", "backup", "one-file", "--keep", "2", "--data-dir", "m1"]);
     refused.failed(2, "CT-5101");
 }
 
 #[test]
-fn keep_never_removes_the_new_backup_or_a_file_named_by_hand() {
+fn clusters_that_share_a_directory_neither_remove_nor_restore_each_others_backups() {
     let world = World::new();
     let _manager = world.manager();
     world.write("pass", "correct horse\n");
     fs::create_dir(world.path("safe")).unwrap();
-    let by_hand = ["certus-2020-01-01.backup", "certus-before-upgrade.backup"];
-    for name in by_hand.iter().chain(&["certus-2999-01-01T00-00-00Z.backup"]) {
-        world.write(&format!("safe/{name}"), "older");
+    let own = redate(&world, &back_up_to_directory(&world, "m1", 1), "2020-01-01", true);
+    // Neither the name of a cluster nor a file's name without an origin tells whose backup it is.
+    for (name, has_origin) in [("prod", true), ("lab", false)] {
+        let _other = world.start(
+            name,
+            &format!("--home {name}-home cluster init --name {name} --listen 127.0.0.1:{}", port()),
+        );
+        let other = redate(&world, &back_up_to_directory(&world, name, 1), "2020-01-02", has_origin);
+        invariant!(names(&world.path("safe")) == [&own[..], &other[..]]);
+        let said =
+            world.line("cluster restore safe --verify --passphrase-file pass").failed(2, "CT-5101").stderr;
+        assert!(said.contains(&own) && said.contains(&other), "{said}");
+        fs::remove_file(world.path("safe").join(other)).unwrap();
     }
-    let backup = ["cluster", "backup", "safe", "--keep", "1", "--json"];
-    let made = world.run(&[&backup[..], &BACKUP[3..]].concat()).ok().json();
-    let new = made["file"].as_str().unwrap().strip_prefix("safe/").unwrap();
-    assert_eq!(names(&world.path("safe")), [by_hand[0], new, by_hand[1]]);
 }
 
 #[test]
