@@ -252,7 +252,8 @@ impl Autolock {
     async fn report(&self, autolock: bool) -> Value {
         let poll = self.managers.poll().await.unwrap_or_default();
         let kept = poll.key_storage(&self.managers.own, self.dir.autolock());
-        json!({ "autolock": autolock, "in_clear": kept.plain, "lock_unknown": kept.unknown })
+        let manager = self.managers.own.to_string();
+        json!({ "manager": manager, "autolock": autolock, "in_clear": kept.plain, "lock_unknown": kept.unknown })
     }
 }
 

@@ -28,12 +28,16 @@ Examples:
     #[command(after_help = "Examples:
   certus cluster autolock off --data-dir m1")]
     Off(LocalManagerArgs),
-    /// Replace the unlock key; the old one becomes useless
-    #[command(after_help = "CERTUS_PASSPHRASE is ignored here, because it would be the old key.
+    /// Replace the unlock key; the old one no longer unlocks the manager
+    #[command(
+        after_help = "CERTUS_PASSPHRASE is ignored here, because it would be the old key. The manager gets
+the new key only after it is printed. Backups need neither key.
 
 Examples:
-  certus cluster autolock rotate --data-dir m1
-  certus cluster autolock rotate --data-dir m1 --ask")]
+  certus cluster autolock rotate --data-dir m1 > m1-$(date +%F).key
+      a new file, because the shell empties an existing one before the command runs
+  certus cluster autolock rotate --data-dir m1 --ask"
+    )]
     Rotate(UnlockKeyArgs),
     /// Show whether the cluster key is encrypted on disk
     #[command(after_help = "Examples:

@@ -1,6 +1,10 @@
 //! `certus cluster autolock`: encrypts a manager's cluster key with an unlock key, through the running
 //! manager.
 
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+
 use certus_pki::key::Passphrase;
 use certus_pki::{Diagnostic, Explain, error_code};
 use serde::{Deserialize, Serialize};
@@ -28,8 +32,17 @@ struct Report {
     unlock_key: Option<String>,
 }
 
-#[derive(Default, Deserialize)]
+impl Report {
+    fn of(manager: &LocalManager, Answer { autolock, in_clear, lock_unknown, .. }: Answer) -> Report {
+        let data_dir = manager.data_dir().display().to_string();
+        Report { data_dir, autolock, in_clear, lock_unknown, unlock_key: None }
+    }
+}
+
+#[derive(Deserialize)]
 struct Answer {
+    #[serde(default)]
+    manager: String,
     autolock: bool,
     in_clear: Vec<String>,
     lock_unknown: Vec<String>,
@@ -37,52 +50,69 @@ struct Answer {
 
 pub(crate) async fn run(context: &Context, command: AutolockCommand) -> Result<Exit, Diagnostic> {
     match command {
-        AutolockCommand::On(lock) => set_unlock_key(context, "on", lock, true).await,
-        AutolockCommand::Rotate(lock) => set_unlock_key(context, "rotate", lock, false).await,
+        AutolockCommand::On(lock) => set_unlock_key(context, lock, false).await,
+        AutolockCommand::Rotate(lock) => set_unlock_key(context, lock, true).await,
         AutolockCommand::Off(manager_args) => {
             let manager = LocalManager::of(context, manager_args)?;
             let answer: Answer = manager.post("/autolock/off", String::new()).await?;
-            report(context, &manager, answer, None)?;
-            Ok(Exit::Done)
+            Ok(report(context, &manager, answer))
         }
         AutolockCommand::Status(manager_args) => {
             let manager = LocalManager::of(context, manager_args)?;
             let answer: Answer = manager.get("/autolock").await?;
-            report(context, &manager, answer, None)?;
-            Ok(Exit::Done)
+            Ok(report(context, &manager, answer))
         }
     }
 }
 
+/// Turns autolock on, or replaces the key. The manager gets a generated key only after the user has it.
 async fn set_unlock_key(
     context: &Context,
-    how: &str,
     lock: UnlockKeyArgs,
-    from_env: bool,
+    is_rotation: bool,
 ) -> Result<Exit, Diagnostic> {
     let manager = LocalManager::of(context, lock.manager)?;
+    let route = if is_rotation { "/autolock/rotate" } else { "/autolock/on" };
     let own = match &lock.passphrase_file {
         _ if lock.ask => Some(secret::prompt(context, "new passphrase:", true)?),
-        None if !from_env => None,
+        None if is_rotation => None,
         file => secret::given(file.as_deref())?,
     };
-    let (key, printed) = given_or_new_key(own)?;
-    let answer = manager.post(&format!("/autolock/{how}"), key.as_str().to_owned()).await;
-    let printed = printed.then(|| key.as_str().to_owned());
-    match answer {
-        Ok(answer) => {
-            report(context, &manager, answer, printed)?;
-            Ok(Exit::Done)
-        }
-        // The reply was lost, or the disk failed midway: the key may be in use, and is stored nowhere else.
-        Err(why) if [error_code::LISTEN, error_code::FILE].contains(&why.code) && printed.is_some() => {
-            context.terminal.note(
-                "the manager did not confirm it, and may already use this key: keep it, and any former one",
-            );
-            report(context, &manager, Answer { autolock: true, ..Answer::default() }, printed)?;
-            Err(why)
-        }
-        Err(why) => Err(why),
+    let (key, is_new) = given_or_new_key(own)?;
+    if !is_new {
+        let answer = manager.post(route, key.as_str().to_owned()).await?;
+        return Ok(report(context, &manager, answer));
+    }
+    // No key is printed for a change that the manager would refuse.
+    let mut answer: Answer = manager.get("/autolock").await?;
+    if answer.autolock != is_rotation {
+        return Err(wrong_state(answer.autolock));
+    }
+    answer.in_clear.retain(|other| *other != answer.manager);
+    let report =
+        Report { autolock: true, unlock_key: Some(key.as_str().to_owned()), ..Report::of(&manager, answer) };
+    // Only the key is written to standard output, so that it can be redirected to a file.
+    context.terminal.hand_over(&report, key.as_str()).and_then(|()| sync_output()).map_err(|why| {
+        why.hint("the manager is unchanged: repeat the command with another output, before the manager stops")
+    })?;
+    manager.post::<Answer>(route, key.as_str().to_owned()).await.map_err(|why| {
+        why.fact("the printed key", "may not be in use: keep it, and any former one")
+            .hint("if the manager still runs, repeat the command before it stops")
+    })?;
+    if !context.terminal.json() {
+        context.terminal.info(&format!("{}\n          {KEEP}", report_text(&report)));
+    }
+    Ok(Exit::Done)
+}
+
+/// Returns the error for `on` if autolock is on, and for `rotate` if it is off.
+fn wrong_state(is_on: bool) -> Diagnostic {
+    match is_on {
+        true => Diagnostic::new(error_code::ALREADY_EXISTS, "autolock is on already").hint(
+            "certus cluster autolock rotate makes a new unlock key. If `>` has just emptied the file with your key, \
+             run it before the manager stops",
+        ),
+        false => Diagnostic::new(error_code::NOT_LOCKED, "autolock is not on").hint("certus cluster autolock on"),
     }
 }
 
@@ -90,8 +120,32 @@ async fn set_unlock_key(
 pub(crate) fn given_or_new_key(own: Option<Passphrase>) -> Result<(Passphrase, bool), Diagnostic> {
     match own {
         Some(own) => Ok((own, false)),
+        None if is_output_discarded() => Err(Diagnostic::new(
+            error_code::USAGE,
+            "the new unlock key would be lost: standard output is /dev/null",
+        )
+        .hint("redirect it to a new file, or give your own key with --passphrase-file FILE")),
         None => Ok((certus_server::fresh_unlock_key().map_err(|error| error.explain())?, true)),
     }
+}
+
+fn output() -> std::io::Result<File> {
+    std::io::stdout().as_fd().try_clone_to_owned().map(File::from)
+}
+
+fn is_output_discarded() -> bool {
+    let null = std::fs::metadata("/dev/null");
+    output().and_then(|file| file.metadata()).is_ok_and(|output| {
+        output.file_type().is_char_device() && null.is_ok_and(|null| null.rdev() == output.rdev())
+    })
+}
+
+/// Syncs standard output if it is a file. Otherwise a power failure could keep the new lock and lose its key.
+fn sync_output() -> Result<(), Diagnostic> {
+    let synced = output().and_then(|file| if file.metadata()?.is_file() { file.sync_all() } else { Ok(()) });
+    synced.map_err(|error| {
+        Diagnostic::new(error_code::FILE, "cannot write to standard output").fact("the system says", error)
+    })
 }
 
 /// Prints the report of a new manager, with its unlock key if that is shown only here. `again` says how to begin anew.
@@ -128,31 +182,10 @@ pub(crate) fn plaintext_managers(in_clear: &[String], unknown: &[String]) -> Opt
     }
 }
 
-fn report(
-    context: &Context,
-    manager: &LocalManager,
-    answer: Answer,
-    unlock_key: Option<String>,
-) -> Result<(), Diagnostic> {
-    let data_dir = manager.data_dir().display().to_string();
-    let Answer { autolock, in_clear, lock_unknown } = answer;
-    let report = Report { data_dir, autolock, in_clear, lock_unknown, unlock_key };
-    match &report.unlock_key {
-        // Only the key is written to standard output, so that it can be redirected to a file.
-        Some(key) => {
-            context.terminal.hand_over(&report, key).map_err(|why| {
-                why.after(
-                    "the manager has a new unlock key that nobody has seen",
-                    "before it stops, run certus cluster autolock rotate",
-                )
-            })?;
-            if !context.terminal.json() {
-                context.terminal.info(&format!("{}\n          {KEEP}", report_text(&report)));
-            }
-        }
-        None => context.terminal.report(&report, || report_text(&report)),
-    }
-    Ok(())
+fn report(context: &Context, manager: &LocalManager, answer: Answer) -> Exit {
+    let report = Report::of(manager, answer);
+    context.terminal.report(&report, || report_text(&report));
+    Exit::Done
 }
 
 fn report_text(report: &Report) -> String {

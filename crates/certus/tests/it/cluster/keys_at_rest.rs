@@ -102,6 +102,56 @@ fn the_steps_after_a_restore_and_their_errors_name_the_unlock() {
 }
 
 #[test]
+fn a_backup_outlives_the_unlock_key_and_its_restore_stays_locked() {
+    let world = World::new();
+    let manager = world.manager();
+    let cluster_key = fs::read(world.path("m1/manager/cluster.key")).unwrap();
+    world.write_secret("pass", "correct horse\n");
+    world.line("cluster autolock on --data-dir m1").ok();
+    world.line("cluster backup b --data-dir m1 --passphrase-file pass").ok();
+    world.write_secret("new.key", &world.line("cluster autolock rotate --data-dir m1").ok().stdout);
+    assert_eq!(manager.end(), 0);
+
+    world.line("cluster restore b --verify --passphrase-file pass").ok();
+    for (dir, option, key) in [("m2", "", "pass"), ("m3", "--unlock-file new.key", "new.key")] {
+        let restore = format!("cluster restore b --data-dir {dir} --passphrase-file pass {option}");
+        let said = world.line(restore.trim()).ok().stderr;
+        assert!(said.contains(&format!("certus node unlock --data-dir {dir}")), "{said}");
+        let files = contents(&world.path(dir));
+        invariant!(holding(&files, &cluster_key).is_empty() && holding(&files, PLAIN).is_empty());
+        assert_eq!(world.start(dir, &format!("manager start --passphrase-file {key}")).end(), 0);
+    }
+}
+
+#[test]
+fn an_unlock_key_that_nobody_receives_locks_nothing() {
+    let world = World::new();
+    let _manager = world.manager();
+    let key_file = || fs::read(world.path("m1/manager/cluster.key")).unwrap();
+    let certus = world.command(&[]).get_program().to_str().unwrap().to_owned();
+    for (change, refused, code) in [("on", "rotate", "CT-4121"), ("rotate", "on", "CT-4101")] {
+        let before = key_file();
+        for output in ["/dev/full", "/dev/null"].into_iter().filter(|device| Path::new(device).exists()) {
+            let said = world.shell(&format!("'{certus}' cluster autolock {change} --data-dir m1 >{output}"));
+            invariant!(said.code != 0 && key_file() == before, "{change} >{output}: {}", said.stderr);
+        }
+        assert_eq!(
+            world.line(&format!("cluster autolock {refused} --data-dir m1")).failed(1, code).stdout,
+            ""
+        );
+        let report = world.line(&format!("cluster autolock {change} --data-dir m1 --json")).ok().json();
+        assert!(
+            key_file() != before && report["in_clear"] == serde_json::json!([]),
+            "{}",
+            report["in_clear"]
+        );
+    }
+    let init = "cluster init --home other --data-dir m2 --no-start --autolock";
+    world.shell(&format!("'{certus}' {init} >/dev/null")).failed(2, "CT-5101");
+    assert!(!world.path("m2/manager").exists());
+}
+
+#[test]
 fn unlock_reports_a_manager_whose_start_then_fails() {
     let world = World::new();
     let said = found(&world, &["--autolock", "--json"]);
