@@ -108,6 +108,11 @@ impl Session<'_> {
             Some(read) => by_token::join(&target.managers, &read()?, &id, request.id.is_some(), &key).await?,
             None => self.with_approval(&target, &id, &key, former.as_ref()).await?,
         };
+        // An approval may take hours, in which another command may have stored an identity.
+        let is_other = |stored: Stored| !is_expired(&stored) && stored.leaf.public_key != *key.public_key();
+        if !request.force && home.identity().is_ok_and(|stored| stored.is_some_and(is_other)) {
+            home.refuse_replacing().map_err(not_saved)?;
+        }
         self.save(&address, &joined, &key).map_err(not_saved)?;
         Ok(address)
     }

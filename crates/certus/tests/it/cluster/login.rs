@@ -24,6 +24,19 @@ fn login(world: &World, user: &str, url: &str) -> (Daemon, String, String) {
 }
 
 #[test]
+fn a_login_that_has_waited_keeps_an_identity_from_meanwhile() {
+    let world = World::new();
+    let _manager = world.manager();
+    let (ann, code, _) = login(&world, "ann", &login_url(&world));
+    world.line("--home ann cluster init --name lab --data-dir m2 --no-start").ok();
+    let identity = || std::fs::read(world.path("ann/certs/cli/credentials.pem")).unwrap();
+    let before = identity();
+    world.run(&["approve", &code, "--yes"]).ok();
+    assert_eq!(ann.ended(), 1);
+    test_requirements::invariant!(identity() == before);
+}
+
+#[test]
 fn an_operator_approves_people_and_decides_what_they_may_do() {
     let world = World::new();
     let manager = world.manager();
