@@ -2,4 +2,5 @@
 
 pub(crate) mod address_conflicts;
 pub(crate) mod admitted;
+pub(crate) mod unverified;
 pub(crate) mod warnings;

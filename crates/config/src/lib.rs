@@ -239,6 +239,7 @@ impl Reader<'_> {
         self.check_addresses(raw, &listeners, &peers)?;
         sections::vault::drop_unused_roots(&mut tls, &mut listeners, &mut peers);
         let (lists, crl_references) = self.lists(raw, &base, &listeners, &peers)?;
+        self.check_unverified(raw, &base, &lists, (&mut listeners, &mut peers))?;
         Ok(Config {
             node,
             lists,

@@ -8,6 +8,7 @@ mod mutated;
 mod schema;
 mod sections;
 mod shown;
+mod unverified;
 
 const GOOD: &str = r#"
 id: web-1

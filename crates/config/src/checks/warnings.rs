@@ -1,6 +1,6 @@
 //! Warnings about a valid configuration that may not do what its author expects.
 
-use certus_node::{E2e, ListenerSpec, Mtls, PeerId, TlsSpec, Transport};
+use certus_node::{E2e, ListenerSpec, Mtls, TlsSpec};
 use certus_pki::{Allow, UnixTime};
 
 use super::admitted::{admitted, asks_for_certificates, effective, excludes_all, unmatchable};
@@ -16,24 +16,11 @@ pub fn warnings(config: &Config, now: UnixTime) -> Vec<String> {
     if config.listeners.is_empty() && config.peers.is_empty() && !has_task {
         warnings.push("the configuration has no listener and no peer: the node does nothing".to_owned());
     }
-    if config.lists.is_unused() {
-        warnings.push(
-            "`crl` has no effect: it needs a `ca`, and a listener with mtls: true or a peer with strict: true".to_owned(),
-        );
-    }
     for listener in &config.listeners {
         listener_warnings(listener, now, &mut warnings);
     }
     for peer in config.peers.iter().filter(|peer| !peer.plaintext) {
         tls_warnings(&format!("peer {}", peer.name), false, &peer.tls, now, &mut warnings);
-        let has_token = peer.bearer.is_some() || peer.bearer_file.is_some();
-        if has_token && peer.transport == Transport::Quic && matches!(peer.id, PeerId::Agent(_)) {
-            warnings.push(format!(
-                "peer {} shows no token: over quic, a stream with an end-to-end session has no place for one. Write \
-                 id: by-name, or use h2",
-                peer.name
-            ));
-        }
         if let Some(listen) = peer.listen.as_deref().filter(|listen| !is_loopback(listen)) {
             warnings.push(format!(
                 "peer {} listens on {listen}, not on loopback: callers from other machines use this node's identity",

@@ -12,7 +12,7 @@ use crate::reader::Reader;
 use crate::value::Layers;
 
 /// The value of `crl` that turns off the top-level CRLs for one listener or peer.
-pub(super) const OFF: &str = "off";
+pub(crate) const OFF: &str = "off";
 
 /// The CRLs of a configuration.
 #[derive(Debug, Default)]

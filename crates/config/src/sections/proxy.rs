@@ -160,6 +160,10 @@ impl Reader<'_> {
                 let error = self.error_at(raw, "a tcp connection has no place for a token");
                 return Err(error.compared("transport: h2, ws or quic", transport));
             }
+            if transport == Transport::Quic && matches!(spec.id, PeerId::Agent(_)) {
+                let error = self.error_at(raw, "over quic, an end-to-end session has no place for a token");
+                return Err(error.hint("write id: by-name, or use transport: h2"));
+            }
             // A bearer token can be replayed, so it is sent to verified servers only.
             if spec.plaintext || !spec.tls.strict {
                 let error = self.error_at(raw, "a bearer token is only shown to a verified peer");

@@ -264,6 +264,11 @@ impl Reader<'_> {
 }
 
 impl Base<'_> {
+    /// Returns true if `mtls` is set in `own`, in the top-level section or by `--enable-mtls`.
+    pub(crate) fn has_mtls(&self, own: Option<&RawTls>) -> bool {
+        self.mtls.is_some() || own.is_some_and(|own| own.mtls.is_some())
+    }
+
     /// Returns true if `key_types` is set in `own` or in the top-level section.
     pub(super) fn has_key_types(&self, own: Option<&RawTls>) -> bool {
         Layers { own, file: self.tls }.get(|tls| &tls.key_types).is_some()

@@ -7,7 +7,7 @@ use super::*;
 
 fn listener(rest: &str) -> Result<ListenerSpec, Diagnostic> {
     let text = format!(
-        "tls: {{ca: roots.pem}}\nlisteners:\n  - transport: tcp\n    address: 127.0.0.1:9443\n{rest}\n"
+        "tls: {{ca: roots.pem, mtls: false}}\nlisteners:\n  - transport: tcp\n    address: 127.0.0.1:9443\n{rest}\n"
     );
     parse_as(NodeKind::Agent, &text).map(|mut config| config.listeners.remove(0))
 }
@@ -196,7 +196,14 @@ fn an_intermediary_may_have_any_certificate() {
     let tls = |own: &str| {
         let node = "tls: {ca: r.pem, strict: true, mtls: true, key_types: [ecdsa], required_sans: [.a]}";
         let peer = format!("id: {HEX}, transport: ws, address: 'a:1', intermediary: true{own}");
-        parse_as(NodeKind::Agent, &format!("{node}\npeers: [{{{peer}}}]")).unwrap().peers.remove(0).tls
+        parse_as(
+            NodeKind::Agent,
+            &format!("{node}\nlisteners: [{{transport: tcp, address: 'a:2'}}]\npeers: [{{{peer}}}]"),
+        )
+        .unwrap()
+        .peers
+        .remove(0)
+        .tls
     };
     let free = tls("");
     assert!(!free.strict && free.keys == certus_pki::KeyPolicy::any() && free.required_sans.is_empty());
@@ -254,7 +261,7 @@ fn likely_mistakes_are_warnings() {
         (one("address: '127.0.0.1:1', forward: 'a:1'"), "refuses all callers"),
         (one("address: '0.0.0.0:1', plaintext: true"), "plaintext from other machines"),
         (one("address: '127.0.0.1:1', allow: any, e2e: never"), "open to everybody"),
-        (one("address: '127.0.0.1:1', tls: {allow_expired: 1d}"), "1d after their expiry"),
+        (one("address: '127.0.0.1:1', tls: {mtls: true, allow_expired: 1d}"), "1d after their expiry"),
         (
             one(
                 "address: '127.0.0.1:1', allow: [any, plaintext], tls: {mtls: permissive, mtls_until: 2026-11-20}",

@@ -373,7 +373,7 @@ fn config_check_reads_the_lists_and_names_keys_without_effect() {
         .failed(3, "CT-5102")
         .says("has no effect");
     check(&format!("id: web-1\n{}", listener("crl: all.crl"))).failed(3, "CT-5102").says("needs a ca");
-    assert!(check(&(tls("srv", ", crl: all.crl") + &listener("crl: off"))).ok().stderr.contains("no effect"));
+    check(&(tls("srv", ", crl: all.crl") + &listener("mtls: false"))).failed(3, "CT-5102").says("no effect");
     let both = ["pki/ca.crt", "all.crl"].map(|file| fs::read_to_string(world.path(file)).unwrap());
     world.write("both.pem", &both.concat());
     assert!(

@@ -63,7 +63,7 @@ fn an_agent_with_its_own_certificate_needs_no_writable_directory() {
     world.write(
         "a.yaml",
         &format!(
-            "tls: {{ca_pem: '${{CA}}', cert_pem: '${{CERT}}', key_pem: '${{KEY}}'}}\nlisteners:\n  - {{transport: tcp, address: '127.0.0.1:{listen}', forward: '127.0.0.1:1', allow: any}}\n"
+            "tls: {{ca_pem: '${{CA}}', cert_pem: '${{CERT}}', key_pem: '${{KEY}}', mtls: false}}\nlisteners:\n  - {{transport: tcp, address: '127.0.0.1:{listen}', forward: '127.0.0.1:1', allow: any}}\n"
         ),
     );
     let start = ["agent", "start", "--config", "a.yaml", "--metrics-listen", &metrics];

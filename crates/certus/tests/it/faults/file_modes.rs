@@ -159,7 +159,7 @@ fn a_pod_reads_the_key_of_a_secret_by_its_group() {
     world.run(&issue).ok();
     let root = fs::read_to_string(world.path("ca/ca.crt")).unwrap().replace('\n', "\n    ");
     let config = format!(
-        "tls:\n  ca_pem: |\n    {root}\n  cert: secret/agent.crt\n  key: secret/agent.key\nlisteners:\n  - {{transport: tcp, address: '127.0.0.1:{}', forward: '127.0.0.1:1', allow: any}}\n",
+        "tls:\n  ca_pem: |\n    {root}\n  cert: secret/agent.crt\n  key: secret/agent.key\n  mtls: false\nlisteners:\n  - {{transport: tcp, address: '127.0.0.1:{}', forward: '127.0.0.1:1', allow: any}}\n",
         port()
     );
     fs::set_permissions(world.write("a.yaml", &config), Permissions::from_mode(0o644)).unwrap();
@@ -216,7 +216,7 @@ fn swap_under_traffic((owner, mode): (u32, u32), key: &str, cert: &str) {
     swap(0);
     let (address, local) = (format!("127.0.0.1:{}", port()), port());
     let listener = format!(
-        "tls: {{ca: secret/ca.crt, cert: secret/{cert}, key: secret/{key}}}\nlisteners:\n  \
+        "tls: {{ca: secret/ca.crt, cert: secret/{cert}, key: secret/{key}, mtls: false}}\nlisteners:\n  \
          - {{transport: tcp, address: '{address}', forward: '127.0.0.1:{}', allow: any, e2e: never}}\n",
         service()
     );
