@@ -245,6 +245,8 @@ impl ConnectionHandler for Outbound {
         slot: ConnectionSlot,
         shutdown: ShutdownSignal,
     ) {
+        // Every end is a reset, unless the relay passes on a clean one.
+        plain.reset();
         // Clients of a local port need no authentication.
         slot.authenticated();
         let name = self.dialer.spec.name.as_str();
@@ -267,19 +269,15 @@ impl ConnectionHandler for Outbound {
         }
         let began = Instant::now();
         let opened = tokio::select! {
-            () = shutdown.ending.cancelled() => return plain.reset(),
+            () = shutdown.ending.cancelled() => return,
             // Boxed, so that the memory of the handshake is freed before the relay begins.
             opened = Box::pin(self.dialer.open(&mut early_data)) => opened,
         };
         let (mut tunnel, admission) = match opened {
             Ok(opened) => opened,
             // Recorded before the client sees the reset. A probe would make the client wait.
-            Err(why) if !can_explain(&self.dialer.spec, &why) => {
-                self.failed(why);
-                return plain.reset();
-            }
+            Err(why) if !can_explain(&self.dialer.spec, &why) => return self.failed(why),
             Err(why) => {
-                plain.reset();
                 drop(plain);
                 return self.failed_to_open(why, &shutdown).await;
             }
@@ -291,7 +289,7 @@ impl ConnectionHandler for Outbound {
                 Some(Ok(())) => {}
                 failed => {
                     failed.into_iter().filter_map(Result::err).for_each(|why| self.failed(why));
-                    return plain.reset();
+                    return;
                 }
             }
         }

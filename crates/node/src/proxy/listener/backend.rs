@@ -29,6 +29,7 @@ impl BackendStream {
             Backend::Tcp(address) => {
                 let tcp = connect(address, BACKEND_TIMEOUT).await?;
                 tune(&tcp);
+                tcp.reset();
                 Ok(BackendStream::Tcp(Peeked::whole(tcp).with_watch()))
             }
             Backend::Unix(path) => {

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::proxy::context::CLOSE_TIMEOUT;
-use crate::proxy::stream::socket::{Reset, acknowledged};
+use crate::proxy::stream::socket::{Reset, acknowledged, cancel_reset};
 use crate::proxy::stream::transport_stream::TransportStream;
 
 /// The sides that need no reset, because they got a clean end or a TLS alert before.
@@ -73,7 +73,7 @@ async fn end_tunnel(
     let Some(tunnel) = side else { return };
     // A WebSocket always gets a Close, which has the reason.
     if has_ended && !tunnel.closes_both_ways() {
-        match tunnel.tcp() {
+        match tunnel.socket() {
             Some(tcp) => close_cleanly(tcp).await,
             None => tunnel.deliver(stall_timeout).await,
         }
@@ -89,6 +89,7 @@ async fn end_tunnel(
 /// Sends a FIN and discards what still arrives for a moment. The system resets a socket that is closed with
 /// unread data, and drops its send queue.
 async fn close_cleanly(tcp: &TcpStream) {
+    cancel_reset(tcp);
     let _ = certus_os::system::shut_down_writing(tcp);
     let reading = async {
         let mut ignored = [0; 4 << 10];

@@ -20,7 +20,7 @@ use crate::proxy::stream::early_data::EarlyData;
 use crate::proxy::stream::errors::explain_tunnel_error;
 use crate::proxy::stream::idle_close::{Activity, Direction, IdleTimeout};
 use crate::proxy::stream::relay::{RelayEnd, RelayError, Transferred, relay};
-use crate::proxy::stream::socket::{Reset, closed};
+use crate::proxy::stream::socket::{CleanEnd, Reset, closed};
 use crate::proxy::stream::transport_stream::TransportStream;
 use crate::proxy::stream::when_woken::when_woken;
 use crate::spec::{CloseNotify, Times};
@@ -54,8 +54,9 @@ where
         Activity::new(draining, &shutdown.closing, tunnel.closes_both_ways(), shutdown.idle_time, times)
             .accepting_bare_end(accepts_bare_end);
     let is_client_plain = early_data.is_some();
-    let mut tunnel = split(tunnel);
-    let mut plain = split(plain);
+    tunnel.reset();
+    let mut tunnel = split(CleanEnd(tunnel));
+    let mut plain = split(CleanEnd(plain));
     let mut transferred = Transferred::default();
     let ending = pin!(shutdown.ending.cancelled());
     let ended = tokio::select! {
@@ -66,7 +67,7 @@ where
         ended = relay(&mut tunnel, &mut plain, early_data, &mut transferred, &activity) => Some(ended),
     };
     // The futures that end a connection are boxed, so that open connections reserve no memory for them.
-    let tunnel = tunnel.0.unsplit(tunnel.1);
+    let tunnel = tunnel.0.unsplit(tunnel.1).0;
     let tls_error = match &ended {
         Some(Err(RelayError::Tunnel(error))) if matches!(tunnel, TransportStream::Tcp(_)) => {
             Some(error.kind())
@@ -98,8 +99,9 @@ where
                 () = shutdown.ending.cancelled() => {}
             }
         };
-        Box::pin(broken_end::end(tunnel, plain.0.unsplit(plain.1), ended, why, stall_timeout, at_once)).await;
-    } else if let Some(tcp) = tunnel.tcp().filter(|_| sent > INITIAL_WINDOW_BYTES) {
+        Box::pin(broken_end::end(tunnel, plain.0.unsplit(plain.1).0, ended, why, stall_timeout, at_once))
+            .await;
+    } else if let Some(tcp) = tunnel.socket().filter(|_| sent > INITIAL_WINDOW_BYTES) {
         drop(plain);
         let delivered = Box::pin(deliver_unless_cut(tcp, stall_timeout, admission, shutdown)).await;
         return (transferred, delivered.and(outcome));

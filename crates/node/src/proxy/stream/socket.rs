@@ -3,9 +3,12 @@
 use std::io;
 use std::net::TcpStream as StdTcpStream;
 use std::os::fd::AsFd;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use certus_os::system;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
@@ -18,7 +21,8 @@ pub(crate) trait Reset {
     /// Returns the TCP socket. Unix sockets have no reset.
     fn tcp(&self) -> Option<&TcpStream>;
 
-    /// Makes the following close a reset, which drops the socket's send queue.
+    /// Makes the following close a reset, which drops the socket's send queue. That includes the close by the system
+    /// when this process is killed, so each plain socket gets this call when it is opened.
     fn reset(&self) {
         let _ = self.tcp().map(TcpStream::set_zero_linger);
     }
@@ -28,6 +32,41 @@ impl Reset for TcpStream {
     fn tcp(&self) -> Option<&TcpStream> {
         Some(self)
     }
+}
+
+/// A stream that undoes [`Reset::reset`] when it sends its end: all data is written then, and the system must
+/// deliver it after the close. It cannot wait for the close, because macOS sets no option once both directions have ended.
+pub(crate) struct CleanEnd<S>(pub(crate) S);
+
+impl<S: AsyncRead + Unpin> AsyncRead for CleanEnd<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buf)
+    }
+}
+
+impl<S: AsyncWrite + Reset + Unpin> AsyncWrite for CleanEnd<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.tcp().into_iter().for_each(cancel_reset);
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}
+
+/// Makes the following close a normal one again.
+pub(crate) fn cancel_reset(tcp: &TcpStream) {
+    #[expect(deprecated, reason = "only a linger time above zero blocks the thread")]
+    let _ = tcp.set_linger(None);
 }
 
 /// Makes the following close a reset if data is still queued. After a normal close, the system would go on

@@ -117,12 +117,12 @@ impl TransportStream {
     }
 
     /// Returns the socket, if the stream has one of its own.
-    pub(crate) fn tcp(&self) -> Option<&TcpStream> {
+    pub(crate) fn socket(&self) -> Option<&TcpStream> {
         match self {
             TransportStream::Tcp(outer) => Some(outer.tcp()),
             TransportStream::Ws(socket) => Some(socket.inner().tcp()),
             TransportStream::H2(..) | TransportStream::Quic(_) => None,
-            TransportStream::Sealed(sealed) => sealed.get_ref().tcp(),
+            TransportStream::Sealed(sealed) => sealed.get_ref().socket(),
         }
     }
 
@@ -132,7 +132,7 @@ impl TransportStream {
         let _ = timeout(stall_timeout, self.flush()).await;
         match self {
             TransportStream::Tcp(_) | TransportStream::Ws(_) => {
-                if let Some(tcp) = self.tcp() {
+                if let Some(tcp) = self.socket() {
                     let _ = acknowledged(tcp, stall_timeout).await;
                 }
             }
@@ -169,6 +169,17 @@ impl TransportStream {
             }
             TransportStream::Quic(mut stream) => stream.abort(),
             TransportStream::Sealed(sealed) => Box::pin(sealed.into_inner().abort(why)).await,
+        }
+    }
+}
+
+/// Only `tcp` can take a bare FIN for the end of the data: without TLS, with `close_notify: optional`, or in another program.
+/// The other transports and end-to-end sessions have a message for it.
+impl Reset for TransportStream {
+    fn tcp(&self) -> Option<&TcpStream> {
+        match self {
+            TransportStream::Tcp(outer) => Some(outer.tcp()),
+            _ => None,
         }
     }
 }
