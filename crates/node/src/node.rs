@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use certus_client::files::NodeDir;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{AgentId, SpiffeId};
+use certus_pki::{AgentId, SpiffeId, error_code};
 use certus_runtime::boxed;
 use certus_runtime::metrics::Metrics;
 use certus_runtime::net::listen::sockets::{Inherited, Open};
@@ -249,6 +249,7 @@ struct Startup {
     admin_ports: AdminPorts,
     stop: CancellationToken,
     stale: StaleGate,
+    held_until: Option<CancellationToken>,
     watch_ct: Option<CtWatchSpec>,
     inherited: Inherited,
     /// True if the node hands over to a later process.
@@ -272,6 +273,7 @@ impl Startup {
         let mut context = ProxyContext::new(self.credentials.clone(), metrics.clone()).with_crls(self.crls);
         context.key = Some(Arc::new(key));
         context.stale = self.stale;
+        context.held_until = self.held_until;
         context.inherited = self.inherited.clone();
         let handover = Handover::new();
         let issued = |dir: &NodeDir| context.wallet.issued_in(dir.root(), &metrics, &handover.ownership);
@@ -364,10 +366,16 @@ fn reasons(credentials: &Credentials, state: Option<&watch::Receiver<State>>) ->
         (state.failed.clone(), state.closed.clone(), state.refused.explain())
     });
     let awaited = state.and_then(|state| state.borrow().awaited.clone());
+    let held = state.filter(|state| state.borrow().is_held).map(|_| {
+        Diagnostic::new(
+            error_code::UNAVAILABLE,
+            "the node has just started, and asks a manager for new revocations",
+        )
+    });
     let current = credentials.current();
     let node = current.identity().and_then(|own| own.id()).filter(|_| state.is_some());
     let unusable = current.check(credentials.now()).err().map(|why| readmission::unusable(node, &why));
-    removed.into_iter().chain(stale).chain(refused).chain(unusable).chain(awaited).collect()
+    removed.into_iter().chain(stale).chain(refused).chain(unusable).chain(held).chain(awaited).collect()
 }
 
 /// Counts and logs every connection that is cut, for any reason and under any credentials.

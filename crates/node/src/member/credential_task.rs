@@ -41,6 +41,8 @@ const WAITERS_MAX: usize = 64;
 pub(crate) struct State {
     /// Set until other programs have their first files.
     pub(crate) awaited: Option<Diagnostic>,
+    /// True from the start until the node has the changes that it missed, or cannot get them now.
+    pub(crate) is_held: bool,
     /// Set once, when the node cannot continue.
     pub(crate) failed: Option<Diagnostic>,
     /// Set while no peer is accepted because revocation data is stale.
@@ -262,7 +264,8 @@ impl CredentialTask {
                 tracing::info!(epoch = %self.publisher.current().epoch(), "watching the managers");
             }
             CredentialEvent::Watch(WatchEvent::Heartbeat) if self.manager.has_greeted => {
-                self.record_agreement()
+                self.record_agreement();
+                self.record_caught_up();
             }
             CredentialEvent::Watch(WatchEvent::Heartbeat) => {
                 self.manager.has_greeted = true;
@@ -275,6 +278,7 @@ impl CredentialTask {
             }
             CredentialEvent::Watch(WatchEvent::Holders(holders)) => {
                 self.record_contact();
+                self.record_caught_up();
                 for (cert, holder) in &holders {
                     // The registry logs the connections that are cut.
                     self.publisher.update_holder(*cert, holder);
@@ -326,11 +330,7 @@ impl CredentialTask {
             return;
         }
         self.contact = (self.clock)();
-        if std::mem::take(&mut self.stale) && self.staleness.then == OnStale::Closed {
-            self.gate.open();
-            self.state.send_modify(|state| state.closed = None);
-            tracing::info!("a manager answered: accepting peers again");
-        }
+        self.stale = false;
         self.metrics.contact(self.contact);
     }
 
@@ -357,6 +357,7 @@ impl CredentialTask {
             tracing::info!(pause_secs = tenths(pause), "the connection to a manager ended; connecting again");
             return;
         }
+        self.state.send_if_modified(|state| std::mem::take(&mut state.is_held));
         if !error.is_passing() {
             self.schedule.manager_answered();
         }

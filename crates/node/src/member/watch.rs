@@ -219,6 +219,15 @@ async fn watch_once(
     if reports.send(first).await.is_err() {
         return StreamEnd::TaskEnded;
     }
+    // A manager answers a question only after all changes that the node lacks, so the answer marks their end.
+    let is_waiting = state.borrow().is_held || state.borrow().closed.is_some();
+    let own = credentials.current().identity().and_then(|own| own.cert_id());
+    if let Some(own) = own.filter(|_| is_waiting) {
+        let question = v1::WatchReport { holders: vec![cert_id_to_wire(own)], ..report(reported.epoch, 0) };
+        if reports.send(question).await.is_err() {
+            return StreamEnd::TaskEnded;
+        }
+    }
     let outgoing = ReceiverStream::new(outgoing);
     let mut stream = match api.watch(outgoing).await {
         Ok(stream) => stream,

@@ -52,6 +52,7 @@ impl NodeBuilder<ForAgent> {
             parser: self.parser,
             stop,
             stale: StaleGate::default(),
+            held_until: None,
             watch_ct: self.watch_ct,
             inherited,
             hands_over,

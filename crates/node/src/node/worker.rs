@@ -1,6 +1,7 @@
 //! Starts a worker: a node of a cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use certus_client::api::Api;
 use certus_client::files::NodeDir;
@@ -25,8 +26,14 @@ use crate::proxy::{self, StaleGate};
 use crate::spec::{NodeOptions, OnStale, Staleness};
 use crate::takeover::Succession;
 
+/// How long a start waits for a manager that neither answers nor refuses the connection. TCP repeats a lost SYN after
+/// 1 s and 3 s, and most clients wait longer than this for a handshake.
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
 impl NodeBuilder<ForWorker> {
     /// Loads the stored credentials or joins, binds every address, then starts the watch, renewal and the proxy.
+    /// The proxy accepts, and this returns, once the node has the revocations that it missed. If no manager answers, that is
+    /// after five seconds at most.
     ///
     /// # Errors
     /// A [`StartError`]. Nothing runs then, and a previous process continues.
@@ -58,8 +65,11 @@ impl NodeBuilder<ForWorker> {
         let publisher = Arc::new(publisher);
         let credentials = publisher.credentials();
         let (events, inbox) = mpsc::channel(EVENTS_QUEUED_MAX);
-        let (state, seen) =
-            watch::channel(State { awaited: programs::awaited(&programs), ..State::default() });
+        let (state, seen) = watch::channel(State {
+            awaited: programs::awaited(&programs),
+            is_held: true,
+            ..State::default()
+        });
         let (is_reporting, reporting) = watch::channel(settings.report_connections);
         let member = Member {
             data_dir: options.data_dir.clone(),
@@ -70,6 +80,7 @@ impl NodeBuilder<ForWorker> {
             certificates: watch::Sender::new(programs.plan.certificates.clone()),
             _publisher: publisher.clone(),
         };
+        let released = CancellationToken::new();
         let start = Startup {
             identity: Some(stored.identity.clone()),
             credentials: credentials.clone(),
@@ -82,6 +93,7 @@ impl NodeBuilder<ForWorker> {
             admin_ports: self.admin_ports,
             stop: CancellationToken::new(),
             stale: StaleGate::default(),
+            held_until: Some(released.clone()),
             watch_ct: self.watch_ct,
             inherited,
             hands_over,
@@ -123,7 +135,7 @@ impl NodeBuilder<ForWorker> {
             clock: options.clock,
             events: events.clone(),
             enforced,
-            state,
+            state: state.clone(),
             stop: stop.clone(),
             watch_stop: watch_stop.clone(),
             tasks: tasks.clone(),
@@ -165,10 +177,25 @@ impl NodeBuilder<ForWorker> {
                 () = sweep_each_second(credentials, drop) => {}
             }
         });
+        release_after_first_answer(&state, &released).await;
         notify_previous(serving);
         node.set_workloads(&settings.workloads);
         tracing::info!(identity = %node.name(), "the node runs");
         Ok(node)
+    }
+}
+
+/// Lets the proxy accept once the credential task has a manager's answer, or none comes (I9). The stored trust lacks
+/// what was revoked while the node was off. A node that was revoked itself never accepts.
+async fn release_after_first_answer(state: &watch::Sender<State>, released: &CancellationToken) {
+    let mut changes = state.subscribe();
+    let answered = changes.wait_for(|state| !state.is_held || state.failed.is_some());
+    if tokio::time::timeout(FIRST_ANSWER_TIMEOUT, answered).await.is_err() {
+        tracing::warn!("no manager has answered yet; starting with the last known trust");
+    }
+    state.send_modify(|state| state.is_held = false);
+    if state.borrow().failed.is_none() {
+        released.cancel();
     }
 }
 

@@ -13,6 +13,7 @@ use certus_runtime::net::listen::{Socket, bound_at, open_all};
 use certus_tls::{Admission, Credentials, explain_source};
 use certus_transport::e2e::AgentKey;
 use parking_lot::RwLock;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::proxy::credentials::credential_store::CredentialStore;
@@ -47,6 +48,8 @@ pub struct ProxyContext {
     pub clear: PlaintextClients,
     /// Refuses new connections while revocation data is stale.
     pub(crate) stale: StaleGate,
+    /// If set, listeners and local ports accept nothing until it is cancelled. Clients wait in the system's backlog.
+    pub(crate) held_until: Option<CancellationToken>,
     /// The sockets that the previous process listened on.
     pub(crate) inherited: Inherited,
     /// The keys of bearer tokens.
@@ -74,6 +77,7 @@ impl ProxyContext {
             failures,
             clear,
             stale,
+            held_until: None,
             inherited,
             bearer_keys: SharedKeys::default(),
             crls: Arc::default(),

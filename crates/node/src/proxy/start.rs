@@ -195,7 +195,7 @@ impl Proxy {
         let open = Open::Udp(ports.iter().map(|port| Arc::downgrade(&port.udp)).collect());
         let serving = ports.into_iter().map(|port| port.serve(current.clone(), shutdown.clone()));
         let serving = join_all(serving.collect::<Vec<_>>());
-        (open, self.shutdown.tasks.spawn(async move { drop(serving.await) }))
+        (open, self.spawn_accepting(async move { drop(serving.await) }, shutdown))
     }
 
     fn accept_tcp<E: ConnectionHandler>(
@@ -213,6 +213,24 @@ impl Proxy {
             shutdown: shutdown.clone(),
             connections: connections.clone(),
         };
-        (open, self.shutdown.tasks.spawn(accepting.run(tcp)))
+        (open, self.spawn_accepting(accepting.run(tcp), shutdown))
+    }
+
+    /// Runs an accept loop once the proxy is no longer held.
+    fn spawn_accepting(
+        &self,
+        accepting: impl Future<Output = ()> + Send + 'static,
+        shutdown: &ShutdownSignal,
+    ) -> JoinHandle<()> {
+        let held_until = self.context.held_until.clone();
+        let closing = shutdown.closing.clone();
+        self.shutdown.tasks.spawn(async move {
+            if let Some(released) = held_until
+                && closing.run_until_cancelled(released.cancelled()).await.is_none()
+            {
+                return;
+            }
+            accepting.await;
+        })
     }
 }

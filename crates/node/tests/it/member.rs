@@ -3,4 +3,5 @@
 mod api;
 mod failover;
 mod files;
+mod first_answer;
 pub(crate) mod life_cycle;

@@ -42,6 +42,17 @@ impl CredentialTask {
         self.record_contact();
     }
 
+    /// Records that the manager has sent all changes that the node lacked. Contact alone must admit no peer: the
+    /// revocations follow the manager's first messages.
+    pub(super) fn record_caught_up(&mut self) {
+        if !self.has_rejected_roots && self.gate.check().is_err() {
+            self.gate.open();
+            self.state.send_modify(|state| state.closed = None);
+            tracing::info!("a manager answered: accepting peers again");
+        }
+        self.state.send_if_modified(|state| std::mem::take(&mut state.is_held));
+    }
+
     /// Applies a complete bundle. Its cluster must be the one in force, and its roots must follow from those.
     pub(super) async fn apply_bundle(&mut self, bundle: Bundle) {
         let current = self.publisher.current();

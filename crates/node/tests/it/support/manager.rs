@@ -18,6 +18,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{broadcast, mpsc};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status};
 
@@ -48,6 +49,8 @@ pub(crate) struct Seen {
     /// The first report of every stream.
     pub(crate) resumed_from: Vec<Epoch>,
     pub(crate) reports: Vec<(Epoch, u32)>,
+    /// If set, a new stream gets a heartbeat, and nothing else until it is cancelled.
+    pub(crate) slow_until: Option<CancellationToken>,
     /// The error for the next calls.
     pub(crate) refuse: Option<Diagnostic>,
     /// Whether the answer to the next join is lost after the join took effect.
@@ -297,20 +300,35 @@ impl v1::node_server::Node for Calls {
             (missed, self.0.news.subscribe())
         };
         self.0.seen.lock().unwrap().resumed_from.push(from);
+        let slow_until = self.0.seen.lock().unwrap().slow_until.clone();
         let state = self.0.clone();
+        let (questions, mut asked) = mpsc::channel(64);
         tokio::spawn(async move {
             while let Ok(Some(report)) = reports.message().await {
-                let report = (epoch(report.enforced.as_ref()), report.cut);
-                state.seen.lock().unwrap().reports.push(report);
+                if report.holders.is_empty() {
+                    let report = (epoch(report.enforced.as_ref()), report.cut);
+                    state.seen.lock().unwrap().reports.push(report);
+                } else {
+                    let _ = questions.send(()).await;
+                }
             }
         });
         let (updates, outgoing) = mpsc::channel(64);
         tokio::spawn(async move {
+            if let Some(released) = slow_until {
+                let _ = updates.send(Ok(update(Kind::Heartbeat(epoch_to_wire(from))))).await;
+                released.cancelled().await;
+            }
             for update in missed {
                 let _ = updates.send(Ok(update)).await;
             }
-            while let Ok(update) = news.recv().await {
-                if updates.send(Ok(update)).await.is_err() {
+            loop {
+                let next = tokio::select! {
+                    Some(()) = asked.recv() => Ok(update(Kind::Holders(v1::Holders::default()))),
+                    next = news.recv() => next,
+                };
+                let Ok(next) = next else { return };
+                if updates.send(Ok(next)).await.is_err() {
                     return;
                 }
             }
