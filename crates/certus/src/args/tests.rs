@@ -67,21 +67,25 @@ fn aliases_expand_exactly() {
 }
 
 #[test]
-fn an_option_of_another_role_is_refused_unless_a_release_ignored_it() {
+fn an_option_of_another_role_is_refused() {
     for (line, message) in [
         ("manager start --rule x", "--rule is for a worker"),
         ("node start --take-over --role manager", "--take-over is for a worker"),
         ("worker start --public-name a", "--public-name is for a manager"),
         ("agent start --token-file t", "--token-file is for a worker"),
+        ("manager start --join-timeout 1m", "--join-timeout is for a worker"),
+        ("agent start --audit-log a", "--audit-log is for a manager"),
+        ("agent start --advertise a:1", "--advertise is for a manager"),
+        ("agent start --oidc gcp", "--oidc is for a worker"),
+        ("agent start --manager a:1", "--manager is for a worker"),
+        ("--manager a:1 agent start", "--manager is for a worker"),
     ] {
         let Err(ParseExit::Invalid(error)) = parse(words(&format!("certus {line}"))) else {
             panic!("{line}")
         };
         assert!(error.message.starts_with(message), "{line}: {error}");
     }
-    for line in
-        ["manager start --join-timeout 1m --enable-mtls", "agent start --advertise a:1 --oidc gcp --name a"]
-    {
+    for line in ["manager start --enable-mtls", "agent start --name a"] {
         assert!(parse(words(&format!("certus {line}"))).is_ok(), "{line}");
     }
 }

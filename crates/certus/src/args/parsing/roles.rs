@@ -11,16 +11,6 @@ use super::alias::command_at;
 
 const ROLES: [&str; 3] = ["worker", "manager", "agent"];
 
-/// Options of other roles that released versions accept without effect.
-const IGNORED: [(&str, &str); 2] = [
-    ("manager", "join-timeout"),
-    (
-        "agent",
-        "join-timeout pin service-account-token oidc oidc-audience rule probe delivery-dir \
-         advertise audit-log passphrase-file service-account service-account-keys",
-    ),
-];
-
 /// Rewrites `node start --role ROLE` to `ROLE start`.
 pub(crate) fn expanded(mut argv: Vec<OsString>) -> Vec<OsString> {
     let first = command_at(&argv);
@@ -68,18 +58,20 @@ pub(crate) fn with_other_roles(tree: Command) -> Command {
 pub(crate) fn misplaced(tree: &Command, matches: &ArgMatches) -> Option<Diagnostic> {
     let (role, below) = matches.subcommand()?;
     let matches = below.subcommand_matches(below.subcommand_name().filter(|name| *name == "start")?)?;
-    start_of(tree, role)?.get_arguments().find_map(|arg| {
-        let (option, owner) = arg.get_long().zip(arg.get_help_heading()).filter(|_| arg.is_hide_set())?;
-        let is_ignored =
-            IGNORED.iter().any(|(by, all)| *by == role && all.split(' ').any(|one| one == option));
-        let is_given = matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
+    let hidden = start_of(tree, role)?.get_arguments().filter(|arg| arg.is_hide_set());
+    let of_others =
+        hidden.filter_map(|arg| Some((arg.get_id().as_str(), arg.get_long()?, arg.get_help_heading()?)));
+    // A global option. CERTUS_MANAGER may be set for other commands.
+    let manager = (role == "agent").then_some(("manager", "manager", "worker"));
+    manager.into_iter().chain(of_others).find_map(|(id, option, owner)| {
+        let is_given = matches.value_source(id) == Some(ValueSource::CommandLine);
         let message = match option {
             "role" => format!("`certus {role} start` already sets --role {role}"),
             _ => format!("--{option} is for a {owner}, not for `certus {role} start`"),
         };
         let why =
             Diagnostic::new(error_code::USAGE, message).hint(format!("run `certus {owner} start --help`"));
-        (is_given && !is_ignored).then_some(why)
+        is_given.then_some(why)
     })
 }
 

@@ -11,10 +11,6 @@ use crate::context::Context;
 use crate::output::terminal::Exit;
 
 pub(crate) async fn run(context: &Context, start: &StartAgent) -> Result<Exit, Diagnostic> {
-    // CERTUS_MANAGER may be set for other commands. Released versions accept the option too.
-    if !context.global.manager.is_empty() && std::env::var_os("CERTUS_MANAGER").is_none() {
-        tracing::warn!("--manager has no effect on an agent; `certus worker start` joins a cluster");
-    }
     let source = super::source(&start.proxy, NodeKind::Agent);
     let config = source.read().inspect(super::warn)?;
     // An agent with its own certificate needs no directory. The node reports why it has none.
