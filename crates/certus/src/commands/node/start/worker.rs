@@ -8,7 +8,7 @@ use certus_config::{Config, NodeKind, Source};
 use certus_node::{Enrolment, ForWorker, JoinMethod, NodeBuilder};
 use certus_pki::jwt::PodToken;
 use certus_pki::token::Pin;
-use certus_pki::{Diagnostic, Explain, NodeId, Role, error_code};
+use certus_pki::{Diagnostic, Explain, JoinToken, NodeId, Role, error_code};
 use certus_sources::oidc::TokenSource;
 
 use crate::args::StartWorker;
@@ -68,9 +68,24 @@ fn with_identity(
     // An operator's approval takes the place of a token.
     let needs_none = has_identity || start.oidc.is_some() || start.pin.or(context.pin).is_some();
     let token = join_token::read(context.terminal, &given, needs_none)?;
+    let pins = [start.pin, context.pin, token.as_ref().filter(|_| !has_identity).map(JoinToken::pin)];
+    check_pins(&pins)?;
     let method = join_method(start, start.pin.or(context.pin), token.is_some());
     let enrolment = Enrolment { method, timeout: Some(start.join_timeout), is_id_default };
     Ok(NodeBuilder::worker(dir.root()).id(id).token(token).enrolment(enrolment))
+}
+
+/// Refuses a join with two different pins. Only one of them would verify the manager.
+fn check_pins(pins: &[Option<Pin>]) -> Result<(), Diagnostic> {
+    let mut given = pins.iter().flatten();
+    let Some(first) = given.next() else { return Ok(()) };
+    let Some(other) = given.find(|other| *other != first) else { return Ok(()) };
+    Err(Diagnostic::new(
+        error_code::USAGE,
+        "--pin, the URL in --manager and the join token must name the same root",
+    )
+    .compared(first, other)
+    .hint("use a token of that cluster; if its root was replaced, remove the old pin"))
 }
 
 fn join_method(start: &StartWorker, pin: Option<Pin>, has_token: bool) -> JoinMethod {
@@ -92,4 +107,22 @@ fn pod_id(token: &Path) -> Result<NodeId, Diagnostic> {
     PodToken::unverified_id(read_text_file(token)?.trim()).map_err(|why| {
         why.explain().fact("file", token.display()).hint("mount a projected volume with a serviceAccountToken whose audience is `certus`, and name its file")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_pin_is_ignored_in_favour_of_another() {
+        let [one, other] = ["a", "b"].map(|digit| Some(digit.repeat(32).parse::<Pin>().unwrap()));
+        for (pins, is_accepted) in [
+            ([None, None, None], true),
+            ([None, one, one], true),
+            ([None, one, other], false),
+            ([one, other, None], false),
+        ] {
+            assert_eq!(check_pins(&pins).is_ok(), is_accepted);
+        }
+    }
 }
