@@ -2,6 +2,7 @@
 
 mod annotations;
 mod application;
+mod network_policy;
 mod resources;
 mod services;
 mod sidecar;
@@ -9,7 +10,7 @@ mod sidecar;
 mod tests;
 mod yaml;
 
-use certus_pki::Diagnostic;
+use certus_pki::{Diagnostic, error_code};
 use serde_json::Value;
 
 use annotations::{CONFIG, Wishes};
@@ -38,10 +39,10 @@ pub struct Injected {
     pub notes: Vec<String>,
 }
 
-/// Adds the sidecar.
+/// Adds the sidecar, and a NetworkPolicy for each workload that serves a port.
 ///
 /// # Errors
-/// The text is not YAML, or an annotation is not valid.
+/// The text is not YAML, an annotation is not valid, or a NetworkPolicy leaves a way around the sidecar.
 pub fn inject(text: &str, options: &Options) -> Result<Injected, Diagnostic> {
     let stream = yaml::Stream::read(text)?;
     let mut before = stream.documents.clone();
@@ -54,6 +55,9 @@ pub fn inject(text: &str, options: &Options) -> Result<Injected, Diagnostic> {
             object["metadata"]["name"].as_str().unwrap_or_default()
         );
         served.extend(workload(object, &name, options, &mut notes).map_err(|why| why.fact("in", &name))?);
+    }
+    if served.iter().all(|one| one.ports.is_empty()) {
+        objects(&mut after).into_iter().try_for_each(|object| check_annotated(object))?;
     }
     if served.is_empty() && notes.is_empty() {
         notes.push(
@@ -71,11 +75,35 @@ pub fn inject(text: &str, options: &Options) -> Result<Injected, Diagnostic> {
     for one in &served {
         notes.extend(services::lead_to(one, &objects(&mut before), objects(&mut after), &bare));
     }
+    let pods: Vec<(Value, Value)> = objects(&mut after)
+        .into_iter()
+        .filter_map(|object| {
+            let labels = &object.pointer(template_place(object)?)?["metadata"]["labels"];
+            Some((object["metadata"]["namespace"].clone(), labels.clone()))
+        })
+        .collect();
+    for one in served.iter().filter(|one| !one.ports.is_empty()) {
+        let policy = network_policy::close_ports(one, objects(&mut after), &pods, &mut notes)?;
+        after.extend(policy);
+    }
     Ok(Injected {
         text: stream.write(&after)?,
         objects: objects(&mut after).into_iter().map(|object| object.clone()).collect(),
         notes,
     })
+}
+
+/// Refuses `certus/serve` on an object without pods, such as a Service. Beside a served workload it is harmless: kustomize
+/// copies common annotations to every object.
+fn check_annotated(object: &Value) -> Result<(), Diagnostic> {
+    let annotations = &object["metadata"]["annotations"];
+    let is_asked = !annotations["certus/serve"].is_null() && annotations["certus/inject"] != "false";
+    if !is_asked || template_place(object).is_some() {
+        return Ok(());
+    }
+    let message = format!("certus/serve has no effect on a {}", object["kind"].as_str().unwrap_or_default());
+    Err(Diagnostic::new(error_code::CONFIGURATION, message)
+        .hint("move the annotations to the workload, or to its pod template"))
 }
 
 /// Returns the objects of the documents, with the items of lists.
@@ -108,6 +136,7 @@ fn workload(
 ) -> Result<Option<Served>, Diagnostic> {
     let Some(place) = template_place(object) else { return Ok(None) };
     let (own, of_job) = (object["metadata"].clone(), object["spec"]["jobTemplate"]["metadata"].clone());
+    let label = network_policy::label(object);
     let Some(template) = object.pointer_mut(place) else { return Ok(None) };
     let annotations = &template["metadata"]["annotations"];
     let earlier: Value =
@@ -122,6 +151,20 @@ fn workload(
     if own["resourceVersion"].is_string() {
         application::clear_replaced(&mut template["spec"]);
     }
+    if !wishes.served.is_empty() {
+        template["metadata"]["labels"][network_policy::LABEL] = label.into();
+    } else if let Some(labels) = template.pointer_mut("/metadata/labels").and_then(Value::as_object_mut) {
+        labels.remove(network_policy::LABEL);
+    }
+    let others = application::containers(&template["spec"])
+        .flat_map(|container| services::items(&container["ports"]))
+        .filter(|port| {
+            !application::is_tcp(port)
+                || wishes.served.iter().all(|(_, inner)| port["containerPort"] != *inner)
+        })
+        .filter_map(|port| port["containerPort"].as_u64())
+        .collect();
+    let opened = wishes.called.iter().map(|(local, _)| local).filter(|local| !local.ip().is_loopback());
     let ports = wishes
         .served
         .iter()
@@ -134,5 +177,7 @@ fn workload(
         labels: template["metadata"]["labels"].clone(),
         ports,
         earlier: annotations::served_in(&earlier),
+        opened: opened.map(|local| local.port()).collect(),
+        others,
     }))
 }

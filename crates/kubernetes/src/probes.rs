@@ -1,6 +1,6 @@
 //! Answers kubelet's probes and hooks of a service that listens on loopback, which kubelet cannot reach.
 //!
-//! The port is open without TLS. So it passes on only the listed requests, and returns only their status.
+//! The port has no TLS, and not every network enforces the NetworkPolicy that closes it. So it passes on only the listed requests, and returns only their status.
 
 mod grpc;
 mod web;

@@ -27,7 +27,7 @@ spec:
     spec:
       serviceAccountName: web
       containers:
-        # Listens on 127.0.0.1, so that other pods cannot bypass the sidecar.
+        # `inject` closes this port with a NetworkPolicy. If the network plugin enforces none, listen on 127.0.0.1.
         - name: web
           image: registry.example.com/web:1.0
           ports:

@@ -125,8 +125,10 @@ pub(crate) struct KubernetesManager {
   certus/cpu-limit: 500m          the sidecar's resources, or none; also certus/cpu-request,
                                   certus/memory-limit and certus/memory-request
 
-A Service in the input that leads to a served port gets the sidecar's port as its target. Other
-documents stay as they are. A second run keeps the settings of the first, unless you give others.
+A Service in the input that leads to a served port gets the sidecar's port as its target. A new
+NetworkPolicy closes all ports of such pods but the sidecar's. If the input has policies for them,
+these decide who may call, and their rules get the sidecar's port. Other documents stay as they are.
+A second run keeps the settings of the first, unless you give others.
 --manager or CERTUS_MANAGER names the managers [default: certus.certus.svc:7443].
 
 Examples:

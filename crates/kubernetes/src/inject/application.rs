@@ -164,14 +164,9 @@ pub(super) fn relay(spec: &mut Value, served: &[u16], doubts: &mut Vec<String>) 
             let action = action_at(container, place)
                 .filter(|(kind, port)| served.contains(port) && (!is_hook || *kind == "httpGet"));
             if let Some(((kind, port), handler)) = action.zip(container.pointer_mut(place)) {
-                match redirect(handler, kind, port) {
-                    None => doubts.push(format!("has a {name} that the sidecar cannot relay; it fails if the application listens on loopback only")),
-                    Some(()) if is_hook => doubts.push(format!(
-                        "has a {name} hook that any pod can trigger at port {}, without mutual TLS; a NetworkPolicy can leave that port to kubelet",
-                        probes::PORT
-                    )),
-                    Some(()) => {}
-                }
+                doubts.extend(redirect(handler, kind, port).is_none().then(|| {
+                    format!("has a {name} that the sidecar cannot relay; it fails if the application listens on loopback only")
+                }));
             }
             let relayed = relayed_at(container, place);
             if let Some(port) = relayed.as_ref().map(|probe| probe.port).filter(|port| !served.contains(port))

@@ -1,10 +1,12 @@
 //! Leads the Services of a workload to its sidecar.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::application::is_tcp;
 
-/// A pod template that serves ports, for the Services that select it.
+/// A pod template that serves ports, for the Services and NetworkPolicies that select it.
 pub(super) struct Served {
     pub(super) name: String,
     pub(super) namespace: Value,
@@ -13,6 +15,17 @@ pub(super) struct Served {
     pub(super) ports: Vec<(u16, Vec<Value>)>,
     /// The ports of the earlier sidecar, each with the application's.
     pub(super) earlier: Vec<(u16, u16)>,
+    /// The ports that `certus/call` opens to other pods.
+    pub(super) opened: Vec<u16>,
+    /// The ports that the containers declare, and that are not served.
+    pub(super) others: BTreeSet<u64>,
+}
+
+impl Served {
+    /// Returns the sidecar's ports that are meant for other pods.
+    pub(super) fn open_ports(&self) -> impl Iterator<Item = u16> {
+        self.ports.iter().map(|(port, _)| *port).chain(self.opened.iter().copied())
+    }
 }
 
 /// Changes the targets of the Services in `after`, which were those in `before`. `bare` has the metadata of the pod
@@ -29,32 +42,13 @@ pub(super) fn lead_to(
             continue;
         }
         let name = was["metadata"]["name"].as_str().unwrap_or_default();
-        if was["kind"] == "NetworkPolicy" {
-            let allowed: Vec<&Value> = items(&was["spec"]["ingress"])
-                .flat_map(|rule| items(&rule["ports"]))
-                .map(|port| &port["port"])
-                .collect();
-            for (port, targets) in &served.ports {
-                if allowed.iter().any(|one| targets.contains(one))
-                    && !allowed.iter().any(|one| **one == *port)
-                {
-                    notes.push(format!(
-                        "NetworkPolicy {name} allows port {}; callers of {} now need port {port}",
-                        targets[0], served.name
-                    ));
-                }
-            }
-        }
         if was["kind"] != "Service" || !selects(was, &served.labels) {
             continue;
         }
         for (at, entry) in
             items(&was["spec"]["ports"]).enumerate().filter(|(_, entry)| entry.is_object() && is_tcp(entry))
         {
-            let target = entry
-                .get("targetPort")
-                .filter(|port| !port.is_null() && **port != 0)
-                .unwrap_or(&entry["port"]);
+            let target = target(entry);
             let earlier = served
                 .earlier
                 .iter()
@@ -96,7 +90,22 @@ pub(super) fn lead_to(
     notes
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
+/// Returns the numbers of the ports beside the sidecar's to which `object` leads, if it is a Service of these pods.
+pub(super) fn other_targets(served: &Served, object: &Value) -> Vec<u64> {
+    let is_theirs = object["kind"] == "Service"
+        && object["metadata"]["namespace"] == served.namespace
+        && selects(object, &served.labels);
+    let entries = items(&object["spec"]["ports"]).filter(|_| is_theirs);
+    let targets = entries.filter_map(|entry| target(entry).as_u64());
+    targets.filter(|target| served.open_ports().all(|open| u64::from(open) != *target)).collect()
+}
+
+/// Returns the pod's port for an entry in the `ports` of a Service.
+fn target(entry: &Value) -> &Value {
+    entry.get("targetPort").filter(|port| !port.is_null() && **port != 0).unwrap_or(&entry["port"])
+}
+
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 

@@ -89,7 +89,7 @@ fn doubts(spec: &Value, wishes: &Wishes) -> Vec<String> {
     }
     if spec["hostNetwork"] == true {
         doubts.push(
-            "has hostNetwork, so every program on its machine can use the sidecar's local ports".to_owned(),
+            "has hostNetwork, so no NetworkPolicy closes its ports, and every program on its machine can use the sidecar's local ports".to_owned(),
         );
     }
     for container in containers(spec) {
@@ -109,9 +109,10 @@ fn doubts(spec: &Value, wishes: &Wishes) -> Vec<String> {
 /// Checks the types of the fields that are written.
 fn check_shape(template: &Value) -> Result<(), Diagnostic> {
     let containers = containers(&template["spec"]);
-    let objects = [&template["metadata"], &template["metadata"]["annotations"]]
-        .into_iter()
-        .chain(containers.flat_map(|one| [one, &one["lifecycle"]]));
+    let objects =
+        [&template["metadata"], &template["metadata"]["annotations"], &template["metadata"]["labels"]]
+            .into_iter()
+            .chain(containers.flat_map(|one| [one, &one["lifecycle"]]));
     let lists = [&template["spec"]["initContainers"], &template["spec"]["volumes"]];
     match objects
         .filter(|one| !one.is_object())

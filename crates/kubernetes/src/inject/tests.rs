@@ -36,7 +36,7 @@ fn a_second_run_changes_nothing_and_other_values_stay() {
     let first = injected(WEB).unwrap();
     assert!(
         first.text.starts_with("# A comment.\nkind: ConfigMap\ndata: {a: 0644}\n---\n")
-            && first.notes.is_empty(),
+            && matches!(&first.notes[..], [note] if note.contains("closes port 9090")),
         "{}",
         first.text
     );
@@ -79,6 +79,7 @@ fn a_wrong_annotation_is_an_error() {
         ("kind: Service", "kind: ["),
         ("\"8080\"", "\"8080,8080\""),
         ("db:5432", "db:0"),
+        ("containers:", "noContainers:"),
         ("name: s,", "name: certus-identity,"),
         ("      containers:", "      initContainers: [{name: certus}]\n      containers:"),
     ] {
@@ -119,12 +120,14 @@ fn services_follow_a_change_of_the_served_ports() {
 fn a_pod_that_may_not_work_gets_a_note() {
     let canary =
         "---\nkind: Pod\nmetadata: {labels: {app: web, app: web}}\nspec: {containers: [{name: a}]}\n";
-    let policy = "---\nkind: NetworkPolicy\nspec: {ingress: [{ports: [{port: 8080}]}]}\n";
     let disabled =
         injected(WEB).unwrap().text.replace("certus/allow:", "certus/inject: 'false'\n    certus/allow:");
     for (text, note) in [
         (format!("{WEB}{canary}"), "without a sidecar"),
-        (format!("{WEB}{policy}"), "now need port 8443"),
+        (
+            WEB.replace("containerPort: 8080}", "containerPort: 8080}, {containerPort: 9091}"),
+            "closes port 9091",
+        ),
         (WEB.replace("{selector:", "{clusterIP: None, selector:"), "headless"),
         (WEB.replace("{selector:", "{type: LoadBalancer, selector:"), "callers from outside need mutual TLS"),
         (WEB.replace("full=1", "a b"), "livenessProbe"),
@@ -132,8 +135,61 @@ fn a_pod_that_may_not_work_gets_a_note() {
         (WEB.replace("containerPort: 8080", "containerPort: 8080, hostPort: 80"), "hostPort"),
         (disabled, "keeps its earlier sidecar"),
     ] {
-        let notes = injected(&text).unwrap().notes;
+        let mut notes = injected(&text).unwrap().notes;
+        notes.retain(|note| !note.contains("closes port 9090"));
         assert!(notes.len() == 1 && notes[0].contains(note), "{note}: {notes:?}");
+    }
+}
+
+#[test]
+fn a_network_policy_allows_only_the_ports_of_the_sidecar() {
+    let text =
+        WEB.replace("5432=db", "[::]:5432=db").replace("{name: web, ", "{name: web, namespace: shop, ");
+    let first = injected(text.trim_end()).unwrap();
+    let [_, web, _, policy] = &first.objects[..] else { panic!("{}", first.text) };
+    assert_eq!(injected(&first.text).unwrap().objects, first.objects);
+    assert_eq!(web["spec"]["template"]["metadata"]["labels"]["certus/workload"], "deployment-web");
+    assert_eq!(policy["metadata"], json!({ "name": "certus-deployment-web", "namespace": "shop" }));
+    let expected = json!({
+        "podSelector": { "matchLabels": { "certus/workload": "deployment-web" } },
+        "policyTypes": ["Ingress"],
+        "ingress": [{ "ports": [{ "port": 8443, "protocol": "TCP" }, { "port": 5432, "protocol": "TCP" }] }],
+    });
+    assert_eq!(policy["spec"], expected);
+
+    let only_calls = injected(&first.text.replace("certus/serve", "a").replace("certus/allow", "b")).unwrap();
+    assert!(only_calls.objects[1]["spec"]["template"]["metadata"]["labels"]["certus/workload"].is_null());
+    let labels = ["a", "b"].map(|end| {
+        network_policy::label(&json!({ "kind": "Job", "metadata": { "name": "n".repeat(80) + end } }))
+    });
+    assert!(labels[0] != labels[1] && labels[0].len() == 63, "{labels:?}");
+}
+
+#[test]
+fn a_policy_of_the_user_is_not_widened_and_leaves_no_way_around_the_sidecar() {
+    let own = "podSelector: {matchLabels: {app: web}}";
+    let by_expression = "podSelector: {matchExpressions: [{key: app, operator: In, values: [web]}]}";
+    // The first port of the user's policy afterwards, and whether ours allows anything. `None` is a refusal.
+    for (selector, rule, expected) in [
+        (own, "ports: [{port: 8080}], from: [{podSelector: {}}]", Some((json!(8443), false))),
+        (by_expression, "ports: [{port: http}]", Some((json!(8443), false))),
+        (own, "ports: [{port: 8080, protocol: UDP}]", Some((json!(8080), false))),
+        ("podSelector: {}", "ports: [{port: 8443}]", Some((json!(8443), false))),
+        ("podSelector: {matchLabels: {app: db}}", "ports: [{port: 8080}]", Some((json!(8080), true))),
+        ("policyTypes: [Egress]", "ports: [{port: 8080}]", Some((json!(8080), true))),
+        ("podSelector: {}", "ports: [{port: 8080}]", None),
+        (own, "from: [{podSelector: {}}]", None),
+        (own, "ports: [{protocol: TCP}]", None),
+        (own, "ports: [{port: 8000, endPort: 9000}]", None),
+        (own, "ports: [{port: 7446}]", None),
+    ] {
+        let text = format!("{WEB}---\nkind: NetworkPolicy\nspec: {{{selector}, ingress: [{{{rule}}}]}}\n");
+        let outcome = injected(&text).ok().map(|first| {
+            assert_eq!(injected(&first.text).unwrap().objects, first.objects);
+            let port = &first.objects[3]["spec"]["ingress"][0]["ports"][0]["port"];
+            (port.clone(), first.objects[4]["spec"]["ingress"].is_array())
+        });
+        assert_eq!(outcome, expected, "{selector}; {rule}");
     }
 }
 

@@ -30,16 +30,19 @@ impl<'a> Stream<'a> {
         Ok(Stream { documents, whole, texts })
     }
 
-    /// Returns the stream with these documents. YAML without a change is as it came.
+    /// Returns the stream with these documents, which may be more than it had. YAML without a change is as it came.
     pub(super) fn write(&self, documents: &[Value]) -> Result<String, Diagnostic> {
         if documents == self.documents {
             return Ok(self.whole.to_owned());
         }
         let mut output = String::new();
-        for (at, (before, after)) in self.documents.iter().zip(documents).enumerate() {
+        for (at, after) in documents.iter().enumerate() {
             match self.texts.get(at) {
-                Some(text) if before == after => output += text,
+                Some(text) if self.documents[at] == *after => output += text,
                 _ => {
+                    if !output.is_empty() && !output.ends_with('\n') {
+                        output.push('\n');
+                    }
                     output += if at > 0 || self.whole.starts_with("---") { "---\n" } else { "" };
                     output += &serde_saphyr::to_string(&Typed(after))
                         .map_err(|error| Diagnostic::new(error_code::CONFIGURATION, error.to_string()))?;
