@@ -118,5 +118,5 @@ extraVolumeMounts: []
 fullnameOverride: ""
 nameOverride: ""
 
-# For the `condition` of a chart that depends on this one. This chart does not read it.
+# For the `condition` of a chart that depends on this one. Without such a condition, false is an error.
 enabled: true

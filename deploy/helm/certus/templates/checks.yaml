@@ -15,6 +15,10 @@
 {{- fail "the cluster is named twice: remove --cluster from extraArgs" }}
 {{- end }}
 
+{{- if eq (toString .Values.enabled) "false" }}
+{{- fail "enabled=false has no effect here: name it as the `condition` of this dependency in the parent's Chart.yaml" }}
+{{- end }}
+
 {{- if and .Values.service.externalTrafficPolicy (eq .Values.service.type "ClusterIP") }}
 {{- fail "service.externalTrafficPolicy needs service.type NodePort or LoadBalancer" }}
 {{- end }}

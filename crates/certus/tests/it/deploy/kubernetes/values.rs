@@ -156,6 +156,7 @@ fn values_that_cannot_work_are_refused() {
         ("1ca", "replicas=3", "fullnameOverride"),
         ("on", "replicas=3", "fullnameOverride"),
         ("ca", "cluster=a,extraArgs={--cluster=b}", "remove --cluster"),
+        ("ca", "enabled=false", "`condition`"),
         ("ca", "service.externalTrafficPolicy=Local", "service.type"),
     ] {
         let output = template(&chart(), release, "security", &["--set", values]);
