@@ -86,6 +86,36 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
 type: Opaque
 ---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: certus.certus-pods
+  labels:
+    app.kubernetes.io/name: certus
+    app.kubernetes.io/instance: certus
+    app.kubernetes.io/version: "0.1.0"
+rules:
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: certus.certus-pods
+  labels:
+    app.kubernetes.io/name: certus
+    app.kubernetes.io/instance: certus
+    app.kubernetes.io/version: "0.1.0"
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: certus.certus-pods
+subjects:
+  - kind: ServiceAccount
+    name: certus
+    namespace: certus
+---
 # Grant nobody else these rights: who can read or change the first Secret can become a manager.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

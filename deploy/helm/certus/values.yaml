@@ -15,8 +15,8 @@ replicas: 3
 cluster: ""
 
 # Lets the managers ask Kubernetes whether the pod of a token still exists. Adds a ClusterRole, and restarts no manager.
-# Rules with `certus admit add --require-review` need it.
-tokenReview: false
+# Without it, the token of a deleted pod gets certificates until it expires. Turn it off only if you may create no ClusterRole.
+tokenReview: true
 
 # Keeps the ConfigMap RELEASE-root, with the pin and the roots, in each namespace whose pods are admitted. Adds a ClusterRole that
 # may write ConfigMaps of that name in all namespaces.

@@ -1,11 +1,12 @@
 {{- /* The rights outside of the release's namespace that pods with a sidecar can use. */ -}}
-{{- if or .Values.tokenReview .Values.publishRoots }}
+{{- $tokenReview := ne (toString .Values.tokenReview) "false" }}
+{{- if or $tokenReview .Values.publishRoots }}
 {{- $name := printf "%s.%s-pods" (include "certus.name" .) .Release.Namespace }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 {{ include "certus.metadata" (dict "top" . "name" $name "global" true) }}
 rules:
-  {{- if .Values.tokenReview }}
+  {{- if $tokenReview }}
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]
     verbs: [create]

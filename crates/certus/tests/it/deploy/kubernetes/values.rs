@@ -47,8 +47,8 @@ fn an_upgrade_keeps_names_and_immutable_fields() {
     let name = |object: &Value| format!("{}/{}", text(&object["kind"]), text(&object["metadata"]["name"]));
     assert_eq!(
         objects.iter().map(name).collect::<Vec<_>>().join(" "),
-        "NetworkPolicy/ca PodDisruptionBudget/ca ServiceAccount/ca Secret/ca-join Secret/ca-operator Role/ca \
-         RoleBinding/ca Service/ca Service/ca-peers StatefulSet/ca"
+        "NetworkPolicy/ca PodDisruptionBudget/ca ServiceAccount/ca Secret/ca-join Secret/ca-operator \
+         ClusterRole/ca.security-pods ClusterRoleBinding/ca.security-pods Role/ca RoleBinding/ca Service/ca Service/ca-peers StatefulSet/ca"
     );
     let spec = &objects.last().unwrap()["spec"];
     let selector = json!({ "app.kubernetes.io/name": "certus", "app.kubernetes.io/instance": "ca" });
@@ -114,7 +114,7 @@ fn each_value_for_pods_adds_only_its_own_right() {
         let objects = parse(&render("ca", "security", &[value]));
         objects.into_iter().find(|object| object["kind"] == "ClusterRole").unwrap()["rules"].take()
     };
-    let (review, publish) = ("--set=tokenReview=true", "--set=publishRoots=true");
+    let (review, publish) = ("--set=publishRoots=false", "--set=tokenReview=false,publishRoots=true");
     let rule =
         json!({ "apiGroups": ["authentication.k8s.io"], "resources": ["tokenreviews"], "verbs": ["create"] });
     assert_eq!(rules(review), json!([rule]));
@@ -123,7 +123,8 @@ fn each_value_for_pods_adds_only_its_own_right() {
     });
     assert_eq!(rules(publish), json!([rule]));
     // A change of the StatefulSet would restart the managers.
-    assert_eq!(stateful_set(&[review]), stateful_set(&[]));
+    assert_eq!(stateful_set(&["--set=tokenReview=false"]), stateful_set(&[]));
+    assert!(!render("ca", "security", &["--set=tokenReview=false"]).contains("ClusterRole"));
     assert!(stateful_set(&[publish]).to_string().contains("--publish-roots=$(NAME)-root"));
 }
 

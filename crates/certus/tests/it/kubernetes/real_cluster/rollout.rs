@@ -21,7 +21,7 @@ const MANAGERS: &str =
 #[ignore = "needs a Kubernetes: .ci/nightly kubernetes"]
 fn an_injected_deployment_is_rolled_without_a_failed_request() {
     let Some(kubernetes) = Kubernetes::new() else { return };
-    install(&kubernetes, "--set publishRoots=true");
+    install(&kubernetes, "--set publishRoots=true,tokenReview=false");
     let managers = kubernetes.shell(MANAGERS);
     kubernetes.shell(
         "helm upgrade certus $DEPLOY/helm/certus -n certus --reset-then-reuse-values --wait --set tokenReview=true
