@@ -2,13 +2,14 @@
 //!
 //! All changes go through this module, so that tests can stop at any step, even in the middle of a write.
 
-use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, Permissions};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
+use certus_os::files::former::FormerFile;
 pub(crate) use certus_os::files::replace::{PUBLIC_MODE, SECRET_MODE};
-use certus_os::files::replace::{remove_if_exists, sync_dir, take_place};
+use certus_os::files::replace::{remove_if_exists, sync_dir};
 
 const DIR_MODE: u32 = 0o700;
 
@@ -33,13 +34,13 @@ impl Disk {
     }
 
     /// Writes a new file, and returns when it is on the disk. It overwrites a file that a crash left behind.
-    /// If the file will replace another, it gets the same owner.
+    /// If the file will replace another, it gets the same owner and attributes.
     pub(crate) fn write_new(
         &self,
         path: &Path,
         content: &[u8],
         mode: u32,
-        old: Option<&Metadata>,
+        old: Option<&FormerFile>,
     ) -> io::Result<()> {
         self.remove(path)?;
         self.step()?;
@@ -47,7 +48,7 @@ impl Disk {
         self.write(&mut file, content)?;
         // The umask must not change the mode.
         match old {
-            Some(old) => drop(take_place(&file, old, mode)?),
+            Some(old) => drop(old.hand_over(&file, mode)?),
             None => file.set_permissions(Permissions::from_mode(mode))?,
         }
         file.sync_all()

@@ -4,11 +4,13 @@
 //! commits the transaction. The next process that opens the directory completes a committed transaction, and
 //! undoes any other.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use certus_os::files::former::FormerFile;
+use certus_os::files::replace::secret_mode_after;
 use certus_pki::Sha256;
 use zeroize::Zeroizing;
 
@@ -29,7 +31,7 @@ struct NewFile {
     path: PathBuf,
     content: Zeroizing<Vec<u8>>,
     mode: u32,
-    /// True if an existing file keeps its mode.
+    /// True if an existing file keeps its mode and its ACL.
     keeps_mode: bool,
 }
 
@@ -121,12 +123,13 @@ impl Transaction {
             .and_then(|()| disk.sync_dir(dir))
             .map_err(|error| CaDirError::io("write", &draft, error))?;
         for new in &self.files {
-            let old = new.path.metadata().ok();
-            // A world-readable mode of a key is a mistake, and is not preserved.
-            let is_chosen = |old: &&Metadata| new.mode != SECRET_MODE || old.mode() & 0o007 == 0;
-            let kept = old.as_ref().filter(|_| new.keeps_mode).filter(is_chosen);
-            let mode = kept.map_or(new.mode, MetadataExt::mode);
             let write = || {
+                let old = new.path.exists().then(|| FormerFile::at(&new.path)).transpose()?;
+                let old = old.map(|old| if new.keeps_mode { old } else { old.without_acl() });
+                let mode = match old.as_ref().filter(|_| new.keeps_mode).map(|old| old.metadata().mode()) {
+                    Some(mode) if new.mode == SECRET_MODE => secret_mode_after(mode),
+                    mode => mode.unwrap_or(new.mode),
+                };
                 disk.make_dir(parent(&new.path))?;
                 disk.write_new(&temporary_path(&new.path), &new.content, mode, old.as_ref())
             };

@@ -9,7 +9,7 @@ pub(crate) mod secret;
 use std::io::Write;
 use std::path::Path;
 
-use certus_os::files::replace::Replacement;
+use certus_os::files::replace::{Replacement, secret_mode_after};
 use certus_pki::{Diagnostic, Explain, error_code};
 use zeroize::Zeroizing;
 
@@ -64,7 +64,7 @@ pub(crate) fn write(
             if mode != SECRET {
                 output_file::refuse_losing_key(path, &[])?;
             }
-            let of = |old: u32| if mode == SECRET { SECRET } else { old };
+            let of = |old: u32| if mode == SECRET { secret_mode_after(old) } else { old };
             return rewrite::rewrite(path, content, of).map(drop);
         }
         _ => {}

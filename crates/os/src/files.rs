@@ -3,6 +3,7 @@
 pub mod data_file;
 pub mod directory;
 mod error;
+pub mod former;
 pub mod generations;
 pub mod installation;
 pub mod modes;

@@ -27,6 +27,15 @@ pub struct Limits {
     pub core: Option<u64>,
 }
 
+/// An extended attribute of a file, such as its POSIX ACL or its SELinux label (xattr(7)).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Attribute {
+    /// The name, with its namespace.
+    pub name: Vec<u8>,
+    /// The value.
+    pub value: Vec<u8>,
+}
+
 /// The maximum number of file descriptors that are sent at once. A message has room for 253 (`SCM_MAX_FD`,
 /// unix(7)).
 pub const DESCRIPTORS_MAX: usize = 100;

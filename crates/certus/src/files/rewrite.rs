@@ -1,8 +1,9 @@
-//! Gives a user's file a new content, and keeps its owner, group and mode. Follows symbolic links.
+//! Gives a user's file a new content, and keeps its owner, group, mode and ACL. Follows symbolic links.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use certus_os::files::former::FormerFile;
 use certus_os::files::replace::Replacement;
 use certus_pki::{Diagnostic, error_code};
 
@@ -35,10 +36,12 @@ pub(crate) fn rewrite(
         }
     };
     let target = path.canonicalize().map_err(cannot)?;
-    let old = target.metadata().map_err(cannot)?;
+    let former = FormerFile::at(&target).map_err(cannot)?;
+    let old = former.metadata();
     if !old.is_file() {
         return Err(cannot(std::io::Error::other("not a regular file")));
     }
-    let kept_owner = Replacement::of(&target).write_like(content, mode(old.mode()), &old).map_err(cannot)?;
+    let kept_owner =
+        Replacement::of(&target).write_like(content, mode(old.mode()), &former).map_err(cannot)?;
     Ok(Replaced { target, kept_owner, has_other_names: old.nlink() > 1 })
 }

@@ -9,5 +9,6 @@ mod other_tools;
 mod outputs;
 mod person;
 mod renewal;
+mod replaced_files;
 mod servers;
 mod verify;

@@ -8,6 +8,7 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 use super::error::FileError;
+use super::former::FormerFile;
 use super::modes::keep_private;
 use super::replace::{PUBLIC_MODE, Replacement, SECRET_MODE, new_file, remove_if_exists};
 
@@ -50,13 +51,15 @@ pub fn write(path: &Path, content: &[u8]) -> Result<(), FileError> {
     replace(path, |temporary| new_file(temporary, content, SECRET_MODE))
 }
 
-/// Writes a file that programs of other users read, like [`write()`]. An existing file keeps its owner, group
-/// and mode, and a symbolic link is followed.
+/// Writes a file that programs of other users read, like [`write()`]. An existing file keeps its owner, group,
+/// mode and ACL, and a symbolic link is followed.
 pub fn write_public(path: &Path, content: &[u8]) -> Result<(), FileError> {
     let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let replacement = Replacement::by_only_writer(&target);
     let written = match target.metadata() {
-        Ok(old) if old.is_file() => replacement.write_like(content, old.mode(), &old).map(drop),
+        Ok(meta) if meta.is_file() => FormerFile::at(&target)
+            .and_then(|old| replacement.write_like(content, meta.mode(), &old))
+            .map(drop),
         _ => Replacement::by_only_writer(path).write(content, PUBLIC_MODE),
     };
     written.map_err(|error| FileError::io("write", path, error))

@@ -15,6 +15,7 @@ use rustix::fs::{mkdirat, openat, readlinkat, renameat, statat, symlinkat, unlin
 use rustix::io::Errno;
 use zeroize::Zeroizing;
 
+use super::former::FormerFile;
 use crate::system::user_id;
 
 /// Non-blocking, because a FIFO in the place of a file must not block the reader.
@@ -152,21 +153,43 @@ impl Directory {
         Ok(Some((read_bounded(&file, bytes_max)?, meta)))
     }
 
-    /// Replaces or creates a file atomically. This process must be its only writer.
+    /// Replaces or creates a file atomically. This process must be its only writer. A file that keeps its owner
+    /// keeps its ACL and other extended attributes too.
     pub fn replace(&self, name: impl AsRef<OsStr>, content: &[u8], access: Access) -> io::Result<()> {
         let temporary = format!(".{}.new", name.as_ref().to_string_lossy());
         self.remove(&temporary)?;
-        let done = self.create(&temporary, content, access).and_then(|()| self.rename(&temporary, name));
+        let former = self.former_file(name.as_ref(), access.owner.unwrap_or_else(user_id))?;
+        let done = self
+            .create(&temporary, content, access, former.as_ref())
+            .and_then(|()| self.rename(&temporary, name));
         done.inspect_err(|_| drop(self.remove(&temporary)))
     }
 
+    /// Returns the regular file with this name and owner. Another user's file must not decide who reads the new one.
+    fn former_file(&self, name: &OsStr, owner: u32) -> io::Result<Option<FormerFile>> {
+        let Ok(file) = openat(&self.file, name, READ, Mode::empty()).map(File::from) else { return Ok(None) };
+        let meta = file.metadata()?;
+        (meta.is_file() && meta.nlink() == 1 && meta.uid() == owner)
+            .then(|| FormerFile::of(&file))
+            .transpose()
+    }
+
     /// Creates a file, and syncs it.
-    pub(super) fn create(&self, name: &str, content: &[u8], access: Access) -> io::Result<()> {
+    pub(super) fn create(
+        &self,
+        name: &str,
+        content: &[u8],
+        access: Access,
+        former: Option<&FormerFile>,
+    ) -> io::Result<()> {
         let mut file = File::from(openat(&self.file, name, CREATE, Mode::RUSR | Mode::WUSR)?);
         file.write_all(content)?;
         // The group comes before the mode, which may let it read. After the owner, only root can change either.
         access.group.map_or(Ok(()), |group| fchown(&file, None, Some(group)))?;
-        file.set_permissions(Permissions::from_mode(access.mode))?;
+        match former {
+            Some(former) => former.set_permissions(&file, access.mode)?,
+            None => file.set_permissions(Permissions::from_mode(access.mode))?,
+        }
         access.owner.map_or(Ok(()), |owner| fchown(&file, Some(owner), None))?;
         file.sync_all()
     }

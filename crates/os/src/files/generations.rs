@@ -139,7 +139,7 @@ impl Generations {
         let new = self.dir.make_directory(name)?;
         for file in files {
             let access = if file.is_secret { self.secret } else { Access::mode(PUBLIC_MODE) };
-            new.create(file.name, &file.content, access)?;
+            new.create(file.name, &file.content, access, None)?;
         }
         // Files in a directory with the set-group-id bit get its group. This clears the bit.
         new.set_mode(PUBLIC_DIR_MODE)?;

@@ -3,10 +3,12 @@
 //! The new file is written beside its final path, synced and renamed, and then the directory is synced. No other
 //! code does that; the architecture test checks it.
 
-use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
+
+use super::former::FormerFile;
 
 /// The mode of files with secrets.
 pub const SECRET_MODE: u32 = 0o600;
@@ -44,12 +46,12 @@ impl<'a> Replacement<'a> {
         self.make(|temporary| new_file(temporary, content, mode))
     }
 
-    /// Writes the file like [`Replacement::write`], with the owner and group of `old`. Returns false as
-    /// [`take_place`] does.
-    pub fn write_like(self, content: &[u8], mode: u32, old: &Metadata) -> io::Result<bool> {
+    /// Writes the file like [`Replacement::write`], with the owner, group and attributes of `old`. Returns false as
+    /// [`FormerFile::hand_over`] does.
+    pub fn write_like(self, content: &[u8], mode: u32, old: &FormerFile) -> io::Result<bool> {
         self.make(|temporary| {
             let file = create(temporary, content)?;
-            let kept_owner = take_place(&file, old, mode)?;
+            let kept_owner = old.hand_over(&file, mode)?;
             file.sync_all().map(|()| kept_owner)
         })
     }
@@ -107,16 +109,10 @@ pub fn remove_if_exists(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Gives a new file this mode, and the owner and group of the file that it replaces, as far as this user may.
-/// Returns false if one of them was not preserved. Another group then gets no permissions.
-pub fn take_place(new: &File, old: &Metadata, mode: u32) -> io::Result<bool> {
-    let made = new.metadata()?;
-    let keeps_group = made.gid() == old.gid() || fchown(new, None, Some(old.gid())).is_ok();
-    // This comes last, because only root may set the mode of another user's file.
-    let mode = if keeps_group { mode & 0o7777 } else { mode & 0o7707 };
-    new.set_permissions(Permissions::from_mode(mode))?;
-    let keeps_user = made.uid() == old.uid() || fchown(new, Some(old.uid()), None).is_ok();
-    Ok(keeps_group && keeps_user)
+/// Returns the mode for a service's key that replaces a file with this mode. A world-readable mode is a mistake, and is
+/// not preserved.
+pub const fn secret_mode_after(former: u32) -> u32 {
+    if former & 0o007 == 0 { former } else { SECRET_MODE }
 }
 
 /// Creates a file that only its owner can read until its mode is set.
@@ -135,6 +131,8 @@ const SUFFIX: &str = ".new";
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt;
+
     use super::*;
 
     fn names(dir: &Path) -> Vec<String> {

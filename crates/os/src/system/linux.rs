@@ -9,7 +9,8 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Advice, Mode, OFlags};
+use rustix::fs::{Advice, Mode, OFlags, XattrFlags};
+use rustix::io::Errno;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
@@ -17,7 +18,7 @@ use rustix::net::{
 };
 use rustix::process::{DumpableBehavior, Resource, getrlimit, set_dumpable_behavior};
 
-use super::{DESCRIPTORS_MAX, Limits};
+use super::{Attribute, DESCRIPTORS_MAX, Limits};
 
 /// True if [`send_descriptors`] and [`receive_descriptors`] work.
 pub const PASSES_DESCRIPTORS: bool = true;
@@ -25,6 +26,8 @@ pub const PASSES_DESCRIPTORS: bool = true;
 pub const LIMITS_UNSENT: bool = true;
 /// `sun_path` has 108 bytes including the terminating zero (unix(7)).
 pub(super) const SOCKET_PATH_BYTES_MAX: usize = 107;
+/// The limit of an extended attribute's value, and of the list of names (xattr(7)).
+const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 /// The sockets of this process' network namespace.
 const TCP_TABLES: [&str; 2] = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
 
@@ -121,6 +124,47 @@ pub fn has_failed_file_system(dir: &Path) -> bool {
 /// Removes a file from the page cache if possible, so that the next read comes from the disk.
 pub fn evict_from_cache(file: &File) {
     let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
+}
+
+/// Returns the extended attributes that this user may read. The ACL is among them, even if the file is unreadable.
+pub fn attributes_at(path: &Path) -> io::Result<Vec<Attribute>> {
+    use rustix::fs::{getxattr, listxattr};
+    read_attributes(|names| listxattr(path, names), |name, value| getxattr(path, name, value))
+}
+
+/// Returns the extended attributes of an open file, like [`attributes_at`].
+pub fn attributes_of(file: &File) -> io::Result<Vec<Attribute>> {
+    use rustix::fs::{fgetxattr, flistxattr};
+    read_attributes(|names| flistxattr(file, names), |name, value| fgetxattr(file, name, value))
+}
+
+fn read_attributes(
+    list: impl Fn(&mut [u8]) -> rustix::io::Result<usize>,
+    get: impl Fn(&[u8], &mut [u8]) -> rustix::io::Result<usize>,
+) -> io::Result<Vec<Attribute>> {
+    let mut buffer = vec![0; ATTRIBUTE_BYTES_MAX];
+    let names = match list(&mut buffer) {
+        Err(Errno::NOTSUP | Errno::NOSYS) => Vec::new(),
+        length => buffer[..length?].to_vec(),
+    };
+    let mut attributes = Vec::new();
+    for name in names.split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
+        match get(name, &mut buffer) {
+            Err(Errno::NODATA | Errno::ACCESS | Errno::NOTSUP) => {}
+            length => attributes.push(Attribute { name: name.to_vec(), value: buffer[..length?].to_vec() }),
+        }
+    }
+    Ok(attributes)
+}
+
+/// Sets an extended attribute.
+pub fn set_attribute(file: &File, name: &[u8], value: &[u8]) -> io::Result<()> {
+    Ok(rustix::fs::fsetxattr(file, name, value, XattrFlags::empty())?)
+}
+
+/// Removes an extended attribute.
+pub fn remove_attribute(file: &File, name: &[u8]) -> io::Result<()> {
+    Ok(rustix::fs::fremovexattr(file, name)?)
 }
 
 /// A short path to a directory: that of a file descriptor.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::LazyLock;
 
-use super::{Limits, host_name};
+use super::{Attribute, Limits, host_name};
 
 /// True if [`send_descriptors`] and [`receive_descriptors`] work.
 pub const PASSES_DESCRIPTORS: bool = false;
@@ -72,6 +72,26 @@ pub fn has_failed_file_system(_dir: &Path) -> bool {
 
 /// Does nothing: macOS lacks posix_fadvise(2). The next read may come from the cache.
 pub fn evict_from_cache(_file: &File) {}
+
+/// Returns no attributes: other systems keep ACLs elsewhere.
+pub fn attributes_at(_path: &Path) -> io::Result<Vec<Attribute>> {
+    Ok(Vec::new())
+}
+
+/// Returns no attributes, like [`attributes_at`].
+pub fn attributes_of(_file: &File) -> io::Result<Vec<Attribute>> {
+    Ok(Vec::new())
+}
+
+/// Fails, because [`attributes_at`] finds none.
+pub fn set_attribute(_file: &File, _name: &[u8], _value: &[u8]) -> io::Result<()> {
+    Err(needs_linux("setting an extended attribute"))
+}
+
+/// Fails, because [`attributes_at`] finds none.
+pub fn remove_attribute(_file: &File, _name: &[u8]) -> io::Result<()> {
+    Err(needs_linux("removing an extended attribute"))
+}
 
 /// A short path to a directory: a symbolic link in a private temporary directory.
 pub(super) struct DirectoryAlias(tempfile::TempDir);
