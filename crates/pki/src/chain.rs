@@ -129,6 +129,32 @@ fn validate_by_standard(
     Ok(AcceptedChain { chain: VerifiedChain { path, not_after }, remark })
 }
 
+/// Returns the trusted CAs above `anchor`, its issuer first. `named` returns the trusted certificates with a subject.
+///
+/// A path ends at its first trusted certificate. If that is an intermediate whose issuer is trusted too, as in a chain
+/// file, the revocations of the CAs above still count.
+pub fn issuers_above(anchor: &Certificate, named: impl Fn(&[u8]) -> Vec<Certificate>) -> Vec<Certificate> {
+    let mut above: Vec<Certificate> = Vec::new();
+    while above.len() < INTERMEDIATES_PER_PATH_MAX {
+        let top = above.last().unwrap_or(anchor);
+        // A root that is trusted as such does not depend on its cross-certificates.
+        let is_root = |ca: &Certificate| ca.public_key == top.public_key && ca.names_issuer(ca);
+        if is_root(top) || named(&top.subject_der).iter().any(is_root) {
+            break;
+        }
+        let signs = |ca: &Certificate| {
+            ca.is_ca
+                && ca != anchor
+                && !above.contains(ca)
+                && top.names_issuer(ca)
+                && top.verify_signed_by(ca)
+        };
+        let Some(issuer) = named(&top.issuer_der).into_iter().find(signs) else { break };
+        above.push(issuer);
+    }
+    above
+}
+
 /// Checks that a certificate can be a trusted root, regardless of its validity. In a set of roots, the others
 /// stay usable.
 ///

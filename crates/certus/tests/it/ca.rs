@@ -10,5 +10,6 @@ mod intermediates;
 mod life_cycle;
 mod lints;
 mod name_constraints;
+mod revoked_intermediate;
 mod tls_init;
 mod verifiers;

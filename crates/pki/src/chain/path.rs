@@ -5,7 +5,7 @@ use der::{Decode, Encode};
 use super::error::{BrokenRule, ChainRejection, WITH_KEY};
 use super::parsed_certificate::{ParsedCertificate, Unreadable};
 use super::query::{INTERMEDIATES_PER_PATH_MAX, Rules, Standard};
-use super::{conformance, lint, name_constraints, validation, webpki_check};
+use super::{conformance, issuers_above, lint, name_constraints, validation, webpki_check};
 use crate::base::hash::hex;
 
 /// The maximum number of signature checks for one chain. webpki and Go have the same limit against
@@ -228,6 +228,7 @@ impl<'q> Search<'q> {
     /// apply.
     fn check(&self, path: &[&ParsedCertificate], progress: &mut Progress) -> Result<(), ChainRejection> {
         validation::check_path(path, &self.rules)?;
+        path.last().map_or(Ok(()), |anchor| self.check_anchor_revocation(anchor))?;
         name_constraints::check_name_constraints(path)?;
         if self.rules.standard >= Standard::Issuers {
             conformance::check_path(path, &self.rules)?;
@@ -239,6 +240,28 @@ impl<'q> Search<'q> {
             let left = progress.signatures.checked_sub(path.len());
             progress.signatures = left.ok_or(ChainRejection::TooMuchWork)?;
             webpki_check::validate_path(path, self.rules.at)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the end of a path against the lists of the trusted CAs above it.
+    fn check_anchor_revocation(&self, anchor: &ParsedCertificate) -> Result<(), ChainRejection> {
+        if self.rules.crls.is_empty() {
+            return Ok(());
+        }
+        let named = |name: &[u8]| {
+            self.roots
+                .iter()
+                .map(|root| &root.cert)
+                .filter(|root| root.subject_der == name)
+                .cloned()
+                .collect()
+        };
+        let mut below = anchor;
+        for issuer in issuers_above(&anchor.cert, named) {
+            let Some(above) = self.roots.iter().find(|root| root.cert == issuer) else { break };
+            validation::check_unlisted(below, above, &self.rules)?;
+            below = above;
         }
         Ok(())
     }

@@ -270,26 +270,36 @@ fn check_revocation(path: &[&ParsedCertificate], rules: &Rules<'_>) -> Result<()
     }
     for (index, pair) in path.windows(2).enumerate() {
         let [below, above] = pair else { continue };
-        let mut covered = false;
-        for crl in rules.crls.iter().filter(|crl| crl.names(&above.cert)) {
-            covered = true;
-            let bad = |error| ChainRejection::Crl { issuer: above.display_name(), error };
-            crl.check_signed_by(&above.cert).map_err(bad)?;
-            crl.check_current(rules.at).map_err(bad)?;
-            if crl.number.is_none() {
-                return Err(bad(CrlError::NoNumber));
-            }
-            if let Some(entry) = crl.entry(&below.cert.serial) {
-                let which = below.display_name();
-                let serial = entry.serial;
-                let at = entry.at;
-                let reason = entry.reason;
-                return Err(ChainRejection::Revoked { which, serial, at, reason });
-            }
-        }
+        let covered = check_unlisted(below, above, rules)?;
         if index == 0 && !covered {
             return Err(ChainRejection::NoCrl { which: below.display_name(), issuer: above.display_name() });
         }
     }
     Ok(())
+}
+
+/// Checks `below` against the lists of its issuer. Returns false if there are none.
+pub(super) fn check_unlisted(
+    below: &ParsedCertificate,
+    above: &ParsedCertificate,
+    rules: &Rules<'_>,
+) -> Result<bool, ChainRejection> {
+    let mut covered = false;
+    for crl in rules.crls.iter().filter(|crl| crl.names(&above.cert)) {
+        covered = true;
+        let bad = |error| ChainRejection::Crl { issuer: above.display_name(), error };
+        crl.check_signed_by(&above.cert).map_err(bad)?;
+        crl.check_current(rules.at).map_err(bad)?;
+        if crl.number.is_none() {
+            return Err(bad(CrlError::NoNumber));
+        }
+        if let Some(entry) = crl.entry(&below.cert.serial) {
+            let which = below.display_name();
+            let serial = entry.serial;
+            let at = entry.at;
+            let reason = entry.reason;
+            return Err(ChainRejection::Revoked { which, serial, at, reason });
+        }
+    }
+    Ok(covered)
 }

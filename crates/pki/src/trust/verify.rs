@@ -15,7 +15,7 @@ use crate::base::time::{Lifetime, UnixTime};
 use crate::chain::webpki_check::{AnyPurpose, to_webpki_time};
 use crate::chain::{
     ChainRejection, ParsedCertificate, ROOTS_BY_KEY_MAX, Rules, Search, Standard, check_name_constraints,
-    validation,
+    issuers_above, validation,
 };
 use crate::names::name::SpiffeId;
 use crate::trust::bundle::{Bundle, Root};
@@ -220,14 +220,21 @@ struct Path {
     root_end: UnixTime,
     /// The SHA-256 of the root certificate.
     root: Sha256,
-    /// The CA certificates up to the root, if the bundle has revocation lists.
+    /// The CA certificates up to the root, and the trusted ones above it, if the bundle has revocation lists.
     cas: Vec<Certificate>,
 }
 
 impl Path {
     fn new(intermediates: &[&ParsedCertificate], root: &Root, bundle: &Bundle) -> Path {
-        let cas =
-            || intermediates.iter().map(|ca| ca.cert.clone()).chain(Certificate::from_der(root.der()).ok());
+        let named = |name: &[u8]| {
+            let roots = bundle.roots().iter().filter(|root| root.subject_der() == name);
+            roots.filter_map(|root| Certificate::from_der(root.der()).ok()).collect()
+        };
+        let cas = || {
+            let anchor = Certificate::from_der(root.der()).ok();
+            let above = anchor.as_ref().map(|anchor| issuers_above(anchor, named)).unwrap_or_default();
+            intermediates.iter().map(|ca| ca.cert.clone()).chain(anchor).chain(above)
+        };
         Path {
             cas: if bundle.lists().is_some() { cas().collect() } else { Vec::new() },
             issuer: intermediates.first().map_or_else(|| root.key_hash(), |issuer| issuer.cert.key_hash()),

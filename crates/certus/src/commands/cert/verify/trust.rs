@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use certus_cadir::{Access, CaDir, Inventory};
 use certus_config::trusted_roots::{self, FILE_VARIABLE};
-use certus_pki::chain::{ChainRejection, check_root};
+use certus_pki::chain::{ChainRejection, check_root, issuers_above};
 use certus_pki::crl::Crl;
 use certus_pki::{Certificate, Diagnostic, Explain, Sha256, error_code, pem};
 
@@ -27,6 +27,8 @@ pub(super) struct Trust {
     /// The source of the roots: `url`, `option`, `environment` or `system`.
     pub(super) named_by: &'static str,
     inventories: Vec<Inventory>,
+    /// The CAs of the directories with these inventories.
+    cas: Vec<Certificate>,
 }
 
 impl Trust {
@@ -49,7 +51,13 @@ impl Trust {
             }
             (None, files, _) => ("option", files.to_vec()),
         };
-        let mut trust = Trust { roots: Vec::new(), unusable: Vec::new(), named_by, inventories: Vec::new() };
+        let mut trust = Trust {
+            roots: Vec::new(),
+            unusable: Vec::new(),
+            named_by,
+            inventories: Vec::new(),
+            cas: Vec::new(),
+        };
         for ca in &files {
             if ca.is_dir() { trust.add_ca(ca)? } else { trust.add_file(ca)? }
         }
@@ -92,6 +100,7 @@ impl Trust {
     fn add_revocations(&mut self, dir: &CaDir) -> Result<(), Diagnostic> {
         let inventory = dir.inventory().and_then(|inventory| inventory.check_decided().map(|()| inventory));
         self.inventories.push(inventory.map_err(|error| error.explain())?);
+        self.cas.extend(dir.cas().iter().filter_map(|files| dir.certificates(&files.cert).ok()).flatten());
         Ok(())
     }
 
@@ -114,7 +123,10 @@ impl Trust {
 
     /// Checks a path, leaf first, against the revocations of the CA directories.
     pub(super) fn check_revocations(&self, path: &[Certificate]) -> Result<(), ChainRejection> {
-        self.inventories.iter().try_for_each(|inventory| inventory.check_revocations(path))
+        let named = |name: &[u8]| self.cas.iter().filter(|ca| ca.subject_der == name).cloned().collect();
+        let above = path.last().map(|anchor| issuers_above(anchor, named)).unwrap_or_default();
+        let path = [path, &above].concat();
+        self.inventories.iter().try_for_each(|inventory| inventory.check_revocations(&path))
     }
 }
 
