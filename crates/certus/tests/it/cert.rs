@@ -10,5 +10,6 @@ mod outputs;
 mod person;
 mod renewal;
 mod replaced_files;
+mod requested_subject;
 mod servers;
 mod verify;

@@ -123,9 +123,10 @@ pub(crate) struct CertCheck {
 #[derive(Args)]
 #[command(after_help = "`certus ca sign` is the same.
 
-Only the key is copied from the request, and the subject unless you give one. Names are copied
-only if --allow-name permits them; otherwise the certificate has those of --san, --dns and --ip. A
-server certificate without any of these options gets the common name.
+The key is copied from the request. Names are copied only if --allow-name permits them; otherwise
+the certificate has those of --san, --dns and --ip. A server certificate without any of these
+options gets the common name. The subject is copied too, unless you give one, or its common name
+would pass for a user or a host that is not among the names.
 
 Examples:
   certus cert sign web.csr --role server --dns web.example.com --ca certs

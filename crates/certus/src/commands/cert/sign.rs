@@ -51,11 +51,11 @@ pub(crate) async fn run(context: &Context, sign: Sign) -> Result<Exit, Diagnosti
             "the request is for a CA, but this certificate cannot sign others; use `certus ca sign-intermediate` for a CA",
         );
     }
+    let subject = match selection.is_subject_given {
+        true => subject,
+        false => granted_subject(context, &sign, subject, &names)?,
+    };
     if sign.cluster {
-        let subject = match selection.is_subject_given {
-            true => subject,
-            false => granted_subject(context, &sign, subject, &names)?,
-        };
         let order =
             Order { role: sign.role, subject, names, lifetime: sign.lifetime.given(), csr: parsed.der };
         return sign_by_cluster(context, &sign, order).await;
