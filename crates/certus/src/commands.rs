@@ -26,10 +26,11 @@ mod workload;
 use certus_pki::Diagnostic;
 
 use crate::args::{
-    AgentCommand, CaCommand, CaSelection, CertCommand, Cli, ClusterCommand, Command, ConfigCommand,
-    CsrCommand, Failures, KeyCommand, KubernetesCommand, ManagerCommand, NodeCommand, TokenCommand,
-    WorkerCommand,
+    AgentCommand, AutolockCommand, CaCommand, CaSelection, CertCommand, Cli, ClusterCommand, Command,
+    ConfigCommand, CsrCommand, Failures, JwtCommand, KeyCommand, KubernetesCommand, ManagerCommand,
+    NodeCommand, TokenCommand, WorkerCommand,
 };
+use crate::input::is_stdio;
 use crate::output::log::{self, ProgramKind};
 use crate::output::terminal::{Exit, Terminal};
 
@@ -42,6 +43,9 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Diagnostic
     log::start(log_profile, cli.global.log);
     if log_profile == log::ProgramKind::Daemon {
         certus_os::harden::daemon();
+    }
+    if prints_secret(&cli.command, terminal.json()) {
+        terminal.keep_private()?;
     }
     let context = Context::new(cli.global, terminal)?;
     certus_hsm::configure(|settings| {
@@ -193,6 +197,25 @@ pub(crate) fn runs_manager(command: &Command) -> bool {
         }
         Command::Cluster(ClusterCommand::Init(init)) => !init.no_start,
         Command::Manager(ManagerCommand::Join(join)) => !join.no_start,
+        _ => false,
+    }
+}
+
+/// Returns whether the result of the command may have a secret. This is decided first, so that a refusal changes nothing.
+/// `files::write` decides for the secrets of `--output -`.
+fn prints_secret(command: &Command, is_json: bool) -> bool {
+    match command {
+        // The link to a dashboard has its token.
+        Command::Token(TokenCommand::Create(_)) | Command::Dashboard(_) => true,
+        Command::Dev(dev) => !dev.tour,
+        Command::Cluster(ClusterCommand::Init(init)) => init.autolock && init.passphrase_file.is_none(),
+        Command::Manager(ManagerCommand::Join(join)) => join.autolock && join.passphrase_file.is_none(),
+        Command::Cluster(ClusterCommand::Autolock(
+            AutolockCommand::On(lock) | AutolockCommand::Rotate(lock),
+        )) => lock.passphrase_file.is_none() && !lock.ask,
+        Command::Cluster(ClusterCommand::Set(set)) => set.notify_file.is_some(),
+        Command::Jwt(JwtCommand::Create(create)) => is_json || is_stdio(&create.out),
+        Command::Key(KeyCommand::ChangePassphrase(change)) => is_stdio(&change.file),
         _ => false,
     }
 }

@@ -51,6 +51,9 @@ pub(crate) fn write(
     force: bool,
 ) -> Result<(), Diagnostic> {
     if is_stdio(path) {
+        if mode == SECRET {
+            context.terminal.keep_private()?;
+        }
         return context.terminal.bytes(content);
     }
     let cannot = |error| cannot_write(path, &error);

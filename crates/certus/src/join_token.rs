@@ -13,8 +13,7 @@ use crate::output::terminal::Terminal;
 const TOKEN_FILE_BYTES_MAX: u64 = 1024;
 
 /// A token is valid for a day, for anyone who has it.
-const OPEN_TO_OTHERS: &str =
-    "set `umask 077` before you create a token. If somebody may have read it, run `certus token revoke ID`";
+const OPEN_TO_OTHERS: &str = "keep the file at mode 0600, also when you copy it. If somebody may have read it, run `certus token revoke ID`";
 
 /// The sources of a token.
 pub(crate) struct TokenSources<'a> {

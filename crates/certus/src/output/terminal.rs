@@ -10,7 +10,10 @@ mod misplaced;
 mod text;
 
 use std::fmt::Write as _;
+use std::fs::{File, Permissions};
 use std::io::{IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use certus_pki::{Diagnostic, ErrorCode, error_code, escape};
@@ -172,6 +175,27 @@ impl Terminal {
     /// Writes the content of a file to standard output.
     pub(crate) fn bytes(self, content: &[u8]) -> Result<(), Diagnostic> {
         to_stdout(content).map(drop)
+    }
+
+    /// Prepares standard output for a secret. A shell creates the file behind `>` with its umask, so a regular file loses the
+    /// permissions of its group and of others.
+    ///
+    /// # Errors
+    /// Every user can read the file, and its mode cannot be changed.
+    pub(crate) fn keep_private(self) -> Result<(), Diagnostic> {
+        let Ok(file) = std::io::stdout().as_fd().try_clone_to_owned().map(File::from) else { return Ok(()) };
+        let mode = || file.metadata().ok().filter(std::fs::Metadata::is_file).map(|meta| meta.mode() & 0o777);
+        if let Some(open) = mode().filter(|mode| mode & 0o077 != 0) {
+            // The result is read back, because some file systems ignore the call.
+            let _ = file.set_permissions(Permissions::from_mode(open & 0o700));
+        }
+        let Some(open) = mode().filter(|mode| mode & 0o004 != 0) else { return Ok(()) };
+        let message = "the output has a secret, and goes to a file that every user can read";
+        Err(Diagnostic::new(error_code::FILE_MODE, message)
+            .compared("mode 0600", format!("mode {open:04o}, which this user cannot change"))
+            .hint(
+                "run `chmod 600 FILE`, and repeat the command; on a disk without modes, use `| cat > FILE`",
+            ))
     }
 
     fn write_json(self, json: &str) -> bool {

@@ -8,6 +8,7 @@ mod doctor;
 pub(crate) mod init;
 mod keychain;
 mod redaction;
+mod secret_output;
 mod transcripts;
 mod trust_stores;
 pub(crate) mod untrusted_text;
