@@ -268,10 +268,10 @@ pub(crate) struct AddIssuer {
     /// Number of CAs allowed in a chain below it (path length)
     #[arg(long, value_name = "N", default_value = "0")]
     pub(crate) path_length: u8,
-    /// Limit it to these names (name constraints)
+    /// Limit it to these names (name constraints) [default: those of the previous issuer]
     #[arg(long, value_name = "NAMES,…", value_delimiter = ',')]
     pub(crate) permit: Vec<Subtree>,
-    /// Forbid these names (name constraints)
+    /// Forbid these names (name constraints) [default: those of the previous issuer]
     #[arg(long, value_name = "NAMES,…", value_delimiter = ',')]
     pub(crate) exclude: Vec<Subtree>,
 }

@@ -80,6 +80,16 @@ impl Request {
             .find(|one| one.extn_id == SubjectKeyIdentifier::OID)?;
         Some(SubjectKeyIdentifier::from_der(extension.extn_value.as_bytes()).ok()?.0.as_bytes().to_vec())
     }
+
+    /// Returns the name constraints that a request asks for, if it has well-formed ones.
+    pub fn constraints_in(der: &[u8]) -> Option<crate::NameConstraints> {
+        use const_oid::AssociatedOid;
+        use x509_cert::ext::pkix::NameConstraints as Requested;
+        let extension =
+            requested_content(der).ok()?.1.into_iter().find(|one| one.extn_id == Requested::OID)?;
+        let requested = Requested::from_der(extension.extn_value.as_bytes()).ok()?;
+        Some(crate::NameConstraints::from_extension(&requested))
+    }
 }
 
 impl Csr {

@@ -2,7 +2,7 @@
 
 use certus_cadir::{Access, CaDir, CaDirError, NewAuthority};
 use certus_client::files::in_shell;
-use certus_pki::{Certificate, Diagnostic, Explain, NameConstraints, Subject, error_code};
+use certus_pki::{Certificate, Diagnostic, Explain, NameConstraints, Subject, Subtree, error_code};
 use serde::Serialize;
 
 use crate::args::AddIssuer;
@@ -33,13 +33,6 @@ pub(crate) async fn run(context: &Context, add: AddIssuer) -> Result<Exit, Diagn
         let message = format!("the next issuer would replace the key of the request {request}");
         let hint = "run `certus ca complete` with the signed certificate, or delete the request";
         return Err(Diagnostic::new(error_code::ALREADY_EXISTS, message).hint(hint));
-    }
-    let former = dir.issuers().pop().and_then(|(_, files)| dir.certificates(&files.cert).ok());
-    let former = former.and_then(|chain| NameConstraints::of(chain.first()?).ok()).unwrap_or_default();
-    if add.permit.is_empty() && add.exclude.is_empty() && !former.is_empty() && former != new.constraints {
-        context.terminal.note(
-            "the name constraints of the previous issuer are not kept; --permit and --exclude set them",
-        );
     }
     let made = ca_dir::with_secrets(context, &add.ca_args, |secrets| {
         dir.add_issuer(&new, secrets, now, &mut serials())
@@ -78,12 +71,32 @@ pub(crate) async fn run(context: &Context, add: AddIssuer) -> Result<Exit, Diagn
     Ok(Exit::Done)
 }
 
-/// The constraints of the root, unless the user names others. The root's own still apply.
-fn constraints(add: &AddIssuer, root: &Certificate) -> Result<NameConstraints, Diagnostic> {
-    if add.permit.is_empty() && add.exclude.is_empty() {
-        return NameConstraints::of(root).map_err(|error| error.explain());
-    }
-    Ok(NameConstraints { permitted: add.permit.clone(), excluded: add.exclude.clone() })
+/// Returns the constraints of the issuer that this one follows, or else of the root. `--permit` and `--exclude` each replace
+/// their list. The root's own constraints still apply.
+fn constraints(
+    add: &AddIssuer,
+    dir: &CaDir,
+    root: &Certificate,
+    subject: &Subject,
+) -> Result<NameConstraints, Diagnostic> {
+    let issuers = dir
+        .issuers()
+        .into_iter()
+        .filter_map(|(_, files)| dir.certificates(&files.cert).ok()?.into_iter().next());
+    let issuers: Vec<Certificate> = issuers.collect();
+    // Of several issuers that sign side by side, the subject selects one.
+    let former = issuers.iter().rfind(|issuer| issuer.subject_der == subject.der()).or(issuers.last());
+    let of = |ca: &Certificate| NameConstraints::of(ca).map_err(|error| error.explain());
+    let inherited = match former.map(of).transpose()?.filter(|former| !former.is_empty()) {
+        Some(former) => former,
+        None if add.permit.is_empty() && add.exclude.is_empty() => of(root)?,
+        None => NameConstraints::none(),
+    };
+    let given_or = |given: &[Subtree], inherited| if given.is_empty() { inherited } else { given.to_vec() };
+    Ok(NameConstraints {
+        permitted: given_or(&add.permit, inherited.permitted),
+        excluded: given_or(&add.exclude, inherited.excluded),
+    })
 }
 
 fn plan(add: &AddIssuer, dir: &CaDir, root: &Certificate) -> Result<NewAuthority, Diagnostic> {
@@ -94,12 +107,13 @@ fn plan(add: &AddIssuer, dir: &CaDir, root: &Certificate) -> Result<NewAuthority
         (None, Some(name)) => Subject::common_name(name),
         (None, None) => Subject::common_name(&format!("{} {numbered}", root.common_name())),
     };
+    let subject = subject.map_err(|error| error.explain())?;
     Ok(NewAuthority {
+        constraints: constraints(add, dir, root, &subject)?,
         place: add.issuer_key.clone(),
-        subject: subject.map_err(|error| error.explain())?,
+        subject,
         key_type: add.key_type.unwrap_or(root.public_key.key_type()),
         lifetime: add.lifetime.given().unwrap_or(dir.layout().issuer_lifetime()),
         path_len: Some(add.path_length),
-        constraints: constraints(add, root)?,
     })
 }

@@ -12,9 +12,6 @@ use crate::files::output_file;
 use crate::output::format;
 use crate::output::terminal::Exit;
 
-/// The object identifier of the extension (RFC 5280 4.2.1.10).
-const NAME_CONSTRAINTS: &str = "2.5.29.30";
-
 #[derive(Serialize)]
 struct Report {
     made: Vec<CreatedCertificate>,
@@ -49,10 +46,10 @@ pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exi
             .hint("choose another name with --cn NAME or --subject SUBJECT"));
     }
     output_file::check_signed(&sign.out, &dir, &sign.ca_args)?;
-    let asks_for_constraints = request.claims.extensions.iter().any(|id| id == NAME_CONSTRAINTS);
-    if asks_for_constraints && sign.permit.is_empty() && sign.exclude.is_empty() {
-        context.terminal.note("the requested name constraints are left out; --permit and --exclude set them");
-    }
+    // Constraints only limit the requester, so its own apply unless the operator sets others.
+    let given = NameConstraints { permitted: sign.permit.clone(), excluded: sign.exclude.clone() };
+    let is_open = given.is_empty();
+    let constraints = certus_pki::Request::constraints_in(&der).filter(|_| is_open).unwrap_or(given);
     let to_stdout = crate::input::is_stdio(&sign.out);
     // The issuers below a cluster's root already name it by this identifier.
     let key_id = certus_pki::Request::key_id_in(&der)
@@ -63,7 +60,7 @@ pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exi
         key: request.public_key,
         lifetime: sign.lifetime.given().unwrap_or(dir.layout().issuer_lifetime()),
         path_len: sign.path_length,
-        constraints: NameConstraints { permitted: sign.permit.clone(), excluded: sign.exclude.clone() },
+        constraints,
         crl_urls: sign.crl_url.clone(),
         file: (!to_stdout).then(|| sign.out.clone()),
     };

@@ -114,3 +114,28 @@ fn names_outside_the_limits_are_refused_by_everybody() {
         authorities.for_each(|one| assert!(one["permitted_names"].to_string().contains("internal"), "{one}"));
     }
 }
+
+#[test]
+fn the_next_issuer_keeps_the_constraints_of_the_previous_one() {
+    let world = World::new();
+    world.line("ca init -o pki").ok();
+    for options in ["--permit example.org", "", "--exclude secret.example.org"] {
+        world.line(&format!("ca add-issuer --ca pki {options}")).ok();
+        world.line("cert issue --role server web.example.org --ca pki --force").ok();
+        assert_eq!(world.line("cert issue --role server web.example.com --ca pki").code, 1, "{options}");
+    }
+}
+
+#[test]
+fn an_intermediate_gets_the_constraints_that_it_requests() {
+    if !test_requirements::has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    world.line("ca init -o pki").ok();
+    world.line("key create --output team.key").ok();
+    let request = "openssl req -new -key team.key -subj /CN=Team -out team.csr";
+    world.shell(&format!("{request} -addext 'nameConstraints=permitted;DNS:team.example.org'")).ok();
+    world.line("ca sign-intermediate team.csr --ca pki --output team.crt").ok();
+    assert!(world.line("cert info --text team.crt").ok().stdout.contains("team.example.org"));
+}

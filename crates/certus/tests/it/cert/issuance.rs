@@ -193,8 +193,6 @@ fn what_a_certificate_lacks_is_noted() {
     let noted = |line: &str| run(&world, line).ok().stderr;
     assert!(noted("cert issue --role server a --dns *.test --ca ca").contains("reject *.test"));
     assert_eq!(noted("cert issue --role server b --dns *.app.test --ca ca"), "");
-    noted("ca add-issuer --ca ca --permit example.com");
-    assert!(noted("ca add-issuer --ca ca").contains("name constraints"));
     if has_program("openssl") {
         let asks = "-addext extendedKeyUsage=serverAuth,clientAuth -addext tlsfeature=status_request";
         agrees(&world, &format!("req -new -key ca/a.key -subj /CN=a -out a.csr {asks}"));
