@@ -49,7 +49,6 @@ pub(crate) async fn run(context: &Context, init: CaInit) -> Result<Exit, Diagnos
     let file = init.hosts_file.as_deref().map(read_text_file).transpose()?;
     let hosts = hosts::all(&init.hosts, file.as_ref().map(|text| text.as_str()))?;
     check(&init, &hosts)?;
-    note_unused(context, &init);
     let now = format::now();
     note_order(context, init.subject.as_ref());
     let ca_args =
@@ -116,10 +115,25 @@ fn check(init: &CaInit, hosts: &[Host]) -> Result<(), Diagnostic> {
     if init.add_hosts && hosts.is_empty() {
         return wrong("--add-hosts needs hosts: add --hosts or --hosts-file");
     }
-    if init.add_hosts && (init.ca_days.is_some() || init.ca_lifetime.is_some() || init.cn.is_some()) {
+    let has_ca_lifetime = init.ca_days.is_some() || init.ca_lifetime.is_some();
+    if init.add_hosts && (has_ca_lifetime || init.cn.is_some()) {
         return wrong("--add-hosts keeps the CA: --cn, --ca-days and --ca-lifetime are for a new one");
     }
-    if init.issuer_lifetime.is_some() && !init.add_hosts && init.preset != Layout::Private {
+    let has_constraints = !init.permit.is_empty() || !init.exclude.is_empty() || init.path_length.is_some();
+    if init.add_hosts && (has_constraints || init.subject.is_some() || init.issuer_lifetime.is_some()) {
+        return wrong(
+            "--add-hosts keeps the CA: --subject, --permit, --exclude, --path-length and --issuer-lifetime are for a new one",
+        );
+    }
+    if !has_leaves(init) && has_ca_lifetime && init.lifetime.given().is_some() {
+        return wrong("--lifetime needs hosts: without them, give it to certus cert issue");
+    }
+    if init.client_cn != "certus-client" && (init.add_hosts || init.preset != Layout::Fleet) {
+        return wrong(
+            "--client-cn is for a new CA of the preset fleet: certus cert issue --role client NAME creates other clients",
+        );
+    }
+    if init.issuer_lifetime.is_some() && init.preset != Layout::Private {
         return wrong("--issuer-lifetime needs --preset private: the other presets have no intermediate CA");
     }
     if init.issuer_key.is_some() && init.preset != Layout::Private {
@@ -131,19 +145,6 @@ fn check(init: &CaInit, hosts: &[Host]) -> Result<(), Diagnostic> {
         return wrong("only one of --hosts-file and --passphrase-file can be standard input");
     }
     Ok(())
-}
-
-/// Notes options for certificates that this command does not create.
-fn note_unused(context: &Context, init: &CaInit) {
-    let has_ca_lifetime = init.ca_days.is_some() || init.ca_lifetime.is_some();
-    if !has_leaves(init) && has_ca_lifetime && init.lifetime.given().is_some() {
-        context.terminal.note("--lifetime has no effect without hosts: give it to certus cert issue");
-    }
-    if init.client_cn != "certus-client" && (init.add_hosts || init.preset != Layout::Fleet) {
-        context
-            .terminal
-            .note("--client-cn has no effect here: certus cert issue --role client NAME creates a client");
-    }
 }
 
 /// Notes each CA whose key was in its token already, with another type than `--key-type`.
@@ -254,10 +255,6 @@ fn add_only(
 ) -> Result<(CaDir, Vec<CreatedCertificate>), Diagnostic> {
     let ca_args = crate::args::CaSelection { ca: Some(init.output_dir.clone()), ..ca_args.clone() };
     let (mut dir, signing) = ca_dir::open_to_sign(context, &ca_args, None, now)?;
-    let has_constraints = !init.permit.is_empty() || !init.exclude.is_empty() || init.path_length.is_some();
-    if has_constraints || init.subject.is_some() || init.issuer_lifetime.is_some() {
-        context.terminal.note("--add-hosts keeps the CA as it is: --subject, --permit, --exclude, --path-length and --issuer-lifetime have no effect");
-    }
     let mut wanted = leaves(init, hosts, signing.key_type())?;
     // The client certificate was created with the first hosts.
     wanted.retain(|leaf| leaf.role == Role::Server);

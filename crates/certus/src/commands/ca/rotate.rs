@@ -38,7 +38,8 @@ pub(crate) async fn run(context: &Context, rotate: CaRotate) -> Result<Exit, Dia
     let phase = dir.inventory().map_err(|error| error.explain())?.phase();
     let makes_root = rotate.emergency || !(rotate.activate || rotate.finish || phase.is_some());
     if !makes_root && (next.key_type.is_some() || next.lifetime.is_some()) {
-        context.terminal.note("--key-type and the lifetime have no effect: the next root exists already");
+        let why = Diagnostic::new(certus_pki::error_code::USAGE, "the next root exists already");
+        return Err(why.hint("leave out --key-type and the lifetime: they are for the first step"));
     }
     // Ignoring these would leave a key where the operator does not want it.
     let makes_issuer = (rotate.emergency || rotate.activate) && !dir.issuers().is_empty();

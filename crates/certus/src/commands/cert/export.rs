@@ -76,7 +76,12 @@ pub(crate) async fn run(context: &Context, mut export: Export) -> Result<Exit, D
             .note("Java finds no certificate in this store: leave out --legacy, or set a passphrase");
     }
     check_output(&export, &material, has_key, passphrase.clone())?;
-    form::note_unused(context, &export, form, has_key);
+    form::refuse_unused(&export, form, has_key)?;
+    if export.key.is_some() && !has_key {
+        context
+            .terminal
+            .note("the key is not in the file; a .pem or .p12 file has both key and certificates");
+    }
     // A trust store has a passphrase too, so its owner may want it private.
     let mode = if has_key || form == ExportForm::Pkcs12 { SECRET } else { PUBLIC };
     files::write(context, &export.out, &content, mode, export.force)?;

@@ -156,3 +156,19 @@ fn a_chain_in_the_wrong_order_is_reported() {
     let said = world.run(&["cert", "export", "reversed.pem", "--der", "--out", "a.der"]).ok().stderr;
     assert!(said.contains("only the first certificate was written") && said.contains("CN=host-a"), "{said}");
 }
+
+#[test]
+fn an_option_without_an_effect_is_refused() {
+    let world = World::new();
+    world.line("ca init -o pki").ok();
+    world.line("cert issue --role server web --ca pki -o .").ok();
+    world.write_secret("pass", "a passphrase for this test");
+    for options in [
+        "--key web.key --only key --passphrase-file pass --output out.der",
+        "--ca pki/ca.crt --output out.der",
+        "--legacy --output out.pem",
+    ] {
+        world.line(&format!("cert export web.crt {options}")).failed(2, "CT-5101");
+    }
+    assert!(!world.path("out.der").exists() && !world.path("out.pem").exists());
+}

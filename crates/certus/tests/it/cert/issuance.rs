@@ -215,8 +215,7 @@ fn init_refuses_what_would_have_no_effect() {
     world.write("hosts", &format!("{stock}10.0.0.5 db\n"));
     let made = run(&world, "tls init -o certs --hosts-file hosts --json").ok().json();
     assert_eq!(made["made"].as_array().unwrap().len(), 3, "{made}");
-    let repeated = run(&world, "tls init -o certs --add-hosts --hosts b --permit b").ok();
-    assert!(repeated.stderr.contains("have no effect"), "{}", repeated.stderr);
+    run(&world, "tls init -o certs --add-hosts --hosts b --permit b").failed(2, "CT-5101");
     run(&world, "cert ca -o other --issuer-lifetime 30d").failed(2, "CT-5101");
 }
 
@@ -259,5 +258,5 @@ fn what_no_verifier_could_use_is_refused_or_noted() {
     world.run(&["ca", "request", "-o", "nameless", "--subject", ""]).failed(1, "CT-1205");
     run(&world, "ca request -o pki --cn Next").ok();
     assert!(run(&world, "ca add-issuer --ca pki").stderr.contains("would replace the key"));
-    assert!(run(&world, "cert ca -o mesh --client-cn bob").ok().stderr.contains("no effect"));
+    run(&world, "cert ca -o mesh --client-cn bob").failed(2, "CT-5101");
 }

@@ -3,7 +3,6 @@
 use certus_pki::{Diagnostic, error_code};
 
 use crate::args::{Export, ExportForm, ExportPart, KeyForm};
-use crate::context::Context;
 use crate::files::output_file::Ending;
 
 /// Returns the format, and sets the part that the name of the file implies.
@@ -59,28 +58,26 @@ pub(super) const fn name(form: ExportForm) -> &'static str {
     }
 }
 
-/// Notes the options that had no effect on the file.
-pub(super) fn note_unused(context: &Context, export: &Export, form: ExportForm, has_key: bool) {
+/// Refuses the options that would have no effect on the file.
+pub(super) fn refuse_unused(export: &Export, form: ExportForm, has_key: bool) -> Result<(), Diagnostic> {
     let is_der = form == ExportForm::Der;
     let has_plain_key = has_key && form != ExportForm::Pkcs12;
-    for (is_unused, note) in [
-        (
-            export.key.is_some() && !has_key,
-            "the key is not in the file; a .pem or .p12 file has both key and certificates",
-        ),
-        (export.ca.is_some() && is_der, "--ca has no effect: a DER file has one object"),
-        (export.legacy && form != ExportForm::Pkcs12, "--legacy has no effect: it is for PKCS#12"),
+    let unused = [
+        (export.ca.is_some() && is_der, "a DER file has one object", "leave out --ca, or use --format pem"),
+        (export.legacy && form != ExportForm::Pkcs12, "--legacy is for PKCS#12", "leave it out"),
         (
             export.key_form != KeyForm::Pkcs8 && !has_plain_key,
-            "--key-form has no effect: it is for a key in PEM or DER",
+            "--key-form is for a key in PEM or DER",
+            "leave it out",
         ),
         (
             export.passphrase_file.is_some() && is_der && has_key,
-            "the key is not encrypted; --format pem encrypts it",
+            "a key in DER is not encrypted",
+            "--format pem encrypts it; to open the input only, use --key-passphrase-file instead of --passphrase-file",
         ),
-    ] {
-        if is_unused {
-            context.terminal.note(note);
-        }
+    ];
+    match unused.into_iter().find(|(is_unused, ..)| *is_unused) {
+        Some((_, message, hint)) => Err(Diagnostic::new(error_code::USAGE, message).hint(hint)),
+        None => Ok(()),
     }
 }
