@@ -1,6 +1,7 @@
 //! CRLs. Verifiers need a current CRL from every CA in a chain, also of a root whose key is offline.
 
 pub(crate) mod handover;
+mod update;
 
 use certus_hsm::CaKey;
 use certus_pki::crl::{Crl, CrlError, CrlPlan, RevokedCert};

@@ -41,6 +41,7 @@ impl CaDir {
             name: cross.common_name().to_owned(),
             names: Vec::new(),
             file: String::new(),
+            key: Some(cross.key_hash()),
         }));
         self.commit(transaction, at)?;
         Ok(Some(cross))

@@ -86,6 +86,7 @@ impl CaDir {
         {
             return Err(CaDirError::Exists { path: path.clone() });
         }
+        self.check_uncompromised(&[&new.key])?;
         let requested = Validity::starting(at, new.lifetime);
         let path = self.valid_path(signing, at)?;
         path.check_path_len(new.path_len)?;
@@ -128,6 +129,7 @@ impl CaDir {
             name: certificate.common_name().to_owned(),
             names: Vec::new(),
             file: cert.as_ref().map(short).unwrap_or_default(),
+            key: Some(new.key.hash()),
         }));
         self.commit(transaction, at)?;
         Ok(MadeLeaf {

@@ -2,17 +2,17 @@
 
 mod lookup;
 mod path_check;
+pub(crate) mod revoke;
 
 use std::collections::{HashMap, HashSet};
 
 use certus_pki::renewal::overdue_at;
-use certus_pki::{Certificate, Diagnostic, Reason, Serial, Sha256, UnixTime, defaults, error_code};
+use certus_pki::{Certificate, Diagnostic, Serial, Sha256, UnixTime, defaults, error_code};
 
 use crate::dir::CaDir;
 use crate::error::CaDirError;
 use crate::layout::Role;
 use crate::ledger::{Issued, Phase, Record, Revoked};
-use crate::transaction::Transaction;
 
 /// The whole ledger, parsed.
 #[derive(Default)]
@@ -22,7 +22,9 @@ pub struct Inventory {
     /// All leaves in order.
     pub leaves: Vec<Issued>,
     revoked: HashMap<(Sha256, Serial), Revoked>,
-    lists: HashMap<Sha256, LatestList>,
+    /// The keys that the ledger records as compromised.
+    pub(crate) compromised: HashSet<Sha256>,
+    pub(crate) lists: HashMap<Sha256, LatestList>,
     /// The highest CRL number of each CA, also in files of other tools.
     list_numbers: HashMap<Sha256, u64>,
     /// The revocations that are in files around the CA, but not in the ledger.
@@ -163,26 +165,6 @@ impl CaDir {
         Ok(signers)
     }
 
-    /// Revokes certificates. Records those that the ledger lacks.
-    pub fn revoke(&mut self, certs: &[Issued], reason: Reason, at: UnixTime) -> Result<(), CaDirError> {
-        let inventory = self.inventory()?;
-        let mut transaction = Transaction::default();
-        let recorded = inventory.authorities.iter().chain(&inventory.leaves);
-        let mut ends: HashMap<_, Vec<UnixTime>> = HashMap::new();
-        recorded.for_each(|one| ends.entry((one.issuer, one.serial)).or_default().push(one.not_after));
-        for issued in certs {
-            let Issued { serial, issuer, not_after, .. } = *issued;
-            let ends = ends.get(&(issuer, serial)).map_or(&[][..], Vec::as_slice);
-            if !ends.contains(&not_after) {
-                transaction.record(Record::Leaf(issued.clone()));
-            }
-            // The revocation ends all certificates with this serial number.
-            let not_after = ends.iter().copied().fold(not_after, UnixTime::max);
-            transaction.record(Record::Revoked(Revoked { at, serial, issuer, reason, not_after }));
-        }
-        self.commit(transaction, at)
-    }
-
     /// Returns the record of a certificate: that of the ledger, or a new one without a file if a CA of this directory
     /// has signed it.
     ///
@@ -202,7 +184,8 @@ impl CaDir {
         let recorded: Vec<&Issued> = recorded.filter(|one| one.not_after == cert.not_after).collect();
         let recorded =
             recorded.iter().find(|one| one.is_same(&Issued::of(cert, one.issuer))).or(recorded.first());
-        recorded.map(|one| (*one).clone()).or_else(|| Some(Issued::of(cert, signer?))).ok_or_else(|| {
+        let recorded = recorded.map(|one| Issued { key: Some(cert.key_hash()), ..(*one).clone() });
+        recorded.or_else(|| Some(Issued::of(cert, signer?))).ok_or_else(|| {
             let message = format!("{} was not signed by this certificate authority", cert.subject);
             let why =
                 Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, message).fact("its issuer", &cert.issuer);
@@ -233,6 +216,7 @@ impl Inventory {
                 Record::Revoked(revoked) => {
                     inventory.revoked.insert((revoked.issuer, revoked.serial), revoked);
                 }
+                Record::Compromised { key, .. } => _ = inventory.compromised.insert(key),
                 Record::List { at, issuer, number, next_update } => {
                     inventory.lists.insert(issuer, LatestList { at, number, next_update });
                     inventory.add_list_number(issuer, Some(number));

@@ -20,7 +20,7 @@ use crate::transaction::Transaction;
 
 /// The maximum number of leaves in one transaction. A transaction holds its keys in memory until it is
 /// committed, so that a large fleet needs several.
-const PER_CHANGE_MAX: usize = 256;
+pub(crate) const PER_CHANGE_MAX: usize = 256;
 
 /// The parameters of a new leaf.
 pub struct NewLeaf {
@@ -112,7 +112,7 @@ impl CaDir {
     /// remain.
     ///
     /// # Errors
-    /// With [`Existing::Refuse`], nothing is issued if any file exists.
+    /// With [`Existing::Refuse`], nothing is issued if any file exists. Nothing is issued if a key is compromised.
     pub fn issue(
         &mut self,
         signing: &Signing,
@@ -136,6 +136,11 @@ impl CaDir {
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
+        let given_keys = wanted.iter().filter_map(|(leaf, _)| match &leaf.key {
+            LeafKey::Theirs(key) => Some(key),
+            LeafKey::New(_) => None,
+        });
+        self.check_uncompromised(&given_keys.collect::<Vec<_>>())?;
         let issuing = self.issuing(signing, at)?;
         if wanted.len() > PER_CHANGE_MAX {
             // Errors are found before the first transaction.
@@ -188,11 +193,11 @@ impl CaDir {
     }
 
     /// Prepares a batch. It reads the CAs only once, because parsing one costs as much as a signature.
-    fn issuing<'a>(&self, signing: &'a Signing, at: UnixTime) -> Result<Issuing<'a>, CaDirError> {
+    pub(crate) fn issuing<'a>(&self, signing: &'a Signing, at: UnixTime) -> Result<Issuing<'a>, CaDirError> {
         Ok(Issuing { signing, path: self.valid_path(signing, at)?, at })
     }
 
-    fn issue_one(
+    pub(crate) fn issue_one(
         &self,
         transaction: &mut Transaction,
         issuing: &Issuing<'_>,
@@ -237,6 +242,7 @@ impl CaDir {
             name: recorded_name(leaf),
             names: leaf.names.iter().map(ToString::to_string).collect(),
             file,
+            key: Some(public.hash()),
         }));
         let shortened = certificate.not_after < at.plus(leaf.lifetime);
         let has_excluded_name = issuing.path.excludes_common_name(&leaf.subject, &leaf.names);
@@ -252,7 +258,7 @@ impl CaDir {
     }
 
     /// Returns the paths of a leaf's certificate and key.
-    fn files_of(&self, leaf: &NewLeaf) -> Result<Option<(PathBuf, Option<PathBuf>)>, CaDirError> {
+    pub(crate) fn files_of(&self, leaf: &NewLeaf) -> Result<Option<(PathBuf, Option<PathBuf>)>, CaDirError> {
         let in_dir = |dir: &Path, pair: Pair| {
             let key = matches!(leaf.key, LeafKey::New(_)).then(|| dir.join(pair.key));
             (dir.join(pair.cert), key)
@@ -303,7 +309,7 @@ impl CaDir {
 }
 
 /// The issuer, the CAs above it and the time for a batch of leaf certificates.
-struct Issuing<'a> {
+pub(crate) struct Issuing<'a> {
     signing: &'a Signing,
     path: SigningPath,
     at: UnixTime,

@@ -14,7 +14,7 @@ use crate::read::{read_bytes, read_secret};
 
 /// The secrets that a user supplies for signing: a passphrase, or the path of a key. It has no `Debug` and no
 /// `Display` (I7).
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Secrets {
     /// The passphrase that decrypts the CA's keys, and encrypts them when the CA is created.
     pub passphrase: Option<Passphrase>,

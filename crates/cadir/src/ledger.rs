@@ -32,6 +32,13 @@ pub enum Record {
     Leaf(Issued),
     /// A revocation.
     Revoked(Revoked),
+    /// A key that was reported as compromised. It is never certified again.
+    Compromised {
+        /// The time of the report.
+        at: UnixTime,
+        /// The SHA-256 of the key.
+        key: Sha256,
+    },
     /// A revocation list. Its number is never used again.
     List {
         /// The time of issue.
@@ -72,6 +79,8 @@ pub struct Issued {
     /// The certificate's file, relative if it is in the directory. Empty if it was written to standard
     /// output.
     pub file: String,
+    /// The SHA-256 of the certified key, if the record has it.
+    pub key: Option<Sha256>,
 }
 
 /// A revoked certificate.
@@ -131,6 +140,7 @@ impl Record {
             name: certificate.common_name().to_owned(),
             names: Vec::new(),
             file: files.cert.clone(),
+            key: Some(certificate.key_hash()),
         })
     }
 
@@ -147,6 +157,9 @@ impl Record {
             Record::Revoked(revoked) => {
                 let Revoked { at, serial, issuer, reason, not_after } = revoked;
                 let _ = write!(line, "revoked\t{at}\t{serial}\t{issuer}\t{reason}\t{not_after}");
+            }
+            Record::Compromised { at, key } => {
+                let _ = write!(line, "compromised\t{at}\t{key}");
             }
             Record::List { at, issuer, number, next_update } => {
                 let _ = write!(line, "crl\t{at}\t{issuer}\t{number}\t{next_update}");
@@ -201,6 +214,7 @@ impl Issued {
             name: common_name.or_else(first_name).unwrap_or_else(|| cert.subject.clone()),
             names,
             file: String::new(),
+            key: Some(cert.key_hash()),
         }
     }
 
@@ -217,7 +231,7 @@ impl Issued {
     }
 
     fn write(&self, kind: &str, line: &mut String) {
-        let Issued { at, serial, issuer, role, not_after, name, names, file } = self;
+        let Issued { at, serial, issuer, role, not_after, name, names, file, key } = self;
         let names: Vec<String> = names.iter().map(|name| escaped(name)).collect();
         let name = escaped(name);
         let names = names.join(",");
@@ -225,10 +239,20 @@ impl Issued {
         let role = role.as_str();
         let _ =
             write!(line, "{kind}\t{at}\t{serial}\t{issuer}\t{role}\t{not_after}\t{name}\t{names}\t{file}");
+        if let Some(key) = key {
+            let _ = write!(line, "\t{key}");
+        }
     }
 
     fn read(columns: &[&str]) -> Option<Issued> {
-        let [at, serial, issuer, role, not_after, name, names, file] = *columns else { return None };
+        let [at, serial, issuer, role, not_after, name, names, file, ref key @ ..] = *columns else {
+            return None;
+        };
+        let key = match key {
+            [] => None,
+            [key] => Some(key.parse().ok()?),
+            _ => return None,
+        };
         let names = names.split(',').filter(|name| !name.is_empty()).map(unescaped);
         Some(Issued {
             at: parse_time(at)?,
@@ -239,6 +263,7 @@ impl Issued {
             name: unescaped(name)?,
             names: names.collect::<Option<Vec<_>>>()?,
             file: unescaped(file)?,
+            key,
         })
     }
 }
@@ -271,6 +296,7 @@ fn read(columns: &[&str]) -> Option<Record> {
             reason: Reason::from_str(reason).ok()?,
             not_after: parse_time(not_after)?,
         })),
+        ["compromised", at, key] => Some(Record::Compromised { at: parse_time(at)?, key: key.parse().ok()? }),
         ["crl", at, issuer, number, next_update] => Some(Record::List {
             at: parse_time(at)?,
             issuer: issuer.parse().ok()?,
@@ -381,6 +407,7 @@ mod tests {
             name: "Ünï, a\tb 100%\n".into(),
             names: vec!["dns:a.b".into(), "uri:x,y".into()],
             file: "host-a/server.crt".into(),
+            key: Some(Sha256::of(b"key")),
         }
     }
 
@@ -390,7 +417,8 @@ mod tests {
         vec![
             Record::Begun { at, layout: Layout::Fleet },
             Record::Authority(issued()),
-            Record::Leaf(Issued { names: Vec::new(), file: String::new(), ..issued() }),
+            Record::Leaf(Issued { names: Vec::new(), file: String::new(), key: None, ..issued() }),
+            Record::Compromised { at, key: issuer },
             Record::Revoked(Revoked { at, serial, issuer, reason: Reason::KeyCompromise, not_after: at }),
             Record::List { at, issuer, number: 3, next_update: at },
             Record::Rotation { at, phase: Phase::Activated },

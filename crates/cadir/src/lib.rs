@@ -36,6 +36,7 @@ pub use error::CaDirError;
 pub use import::{Gap, History, Imported, ImportedCa, KeyState, Origin, Progress, Source};
 pub use index::{DamagedRow, IndexRow, read_index};
 pub use intermediate::{NewIntermediate, Requested};
+pub use inventory::revoke::PlannedRevocation;
 pub use inventory::{CertStatus, Inventory, LatestList};
 pub use issue::csr_names::NameSelection;
 pub use issue::{Existing, LeafKey, MadeLeaf, NewLeaf, Output, Predecessor};

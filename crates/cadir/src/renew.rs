@@ -1,6 +1,7 @@
 //! Renewal of leaves. The parameters come from the certificate's file, or from the ledger if the file is
 //! elsewhere.
 
+mod commit;
 pub(crate) mod plan;
 pub(crate) mod signers;
 mod withdrawn;

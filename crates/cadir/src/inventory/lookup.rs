@@ -5,7 +5,6 @@ use certus_pki::{Diagnostic, Serial, SerialPart, UnixTime, error_code};
 
 use super::{CertStatus, Inventory};
 use crate::error::CaDirError;
-use crate::layout::Role;
 use crate::ledger::Issued;
 
 impl Inventory {
@@ -56,44 +55,6 @@ impl Inventory {
         match found.is_empty() {
             true => Err(CaDirError::Unknown { came: shorten(object, 80) }),
             false => Ok(found),
-        }
-    }
-
-    /// Returns a certificate to revoke.
-    ///
-    /// # Errors
-    /// It is revoked already, or it is a root.
-    pub fn revocable(&self, issued: Issued) -> Result<Vec<Issued>, CaDirError> {
-        match self.revocation(&issued) {
-            Some(revoked) => Err(CaDirError::AlreadyRevoked { serial: issued.serial, at: revoked.at }),
-            None if issued.role == Role::Root => Err(CaDirError::Order {
-                what: "no list can revoke a root",
-                hint: "certus ca rotate --compromised --yes replaces it",
-            }),
-            None => Ok(vec![issued]),
-        }
-    }
-
-    /// Finds leaves to revoke. Revoked ones are left out if there are others.
-    ///
-    /// # Errors
-    /// There is none, or all are already revoked.
-    pub fn find(&self, object: &str, at: UnixTime) -> Result<Vec<Issued>, CaDirError> {
-        let found = self.known(object, at)?;
-        let can = |status: CertStatus| status.is_in_use() || status == CertStatus::Replaced;
-        let alive: Vec<Issued> = found
-            .iter()
-            .filter(|(issued, status)| can(*status) && issued.not_after >= at)
-            .map(|(issued, _)| (*issued).clone())
-            .collect();
-        match (alive.is_empty(), found.first()) {
-            (false, _) => Ok(alive),
-            (true, Some((issued, CertStatus::Revoked))) => {
-                let since = self.revocation(issued).map_or(at, |revoked| revoked.at);
-                Err(CaDirError::AlreadyRevoked { serial: issued.serial, at: since })
-            }
-            (true, Some((issued, _))) => Ok(vec![(*issued).clone()]),
-            (true, None) => Ok(Vec::new()),
         }
     }
 }

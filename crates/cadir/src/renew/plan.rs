@@ -160,7 +160,10 @@ impl CaDir {
                 let file = self.recorded_path(Path::new(object));
                 return Ok(vec![(Issued { file, ..issued }, CertStatus::Current)]);
             }
-            Some(issued) => inventory.statuses(now).into_iter().filter(|(one, _)| **one == issued).collect(),
+            Some(issued) => {
+                let is_it = |one: &Issued| one.is_same(&issued) && one.file == issued.file;
+                inventory.statuses(now).into_iter().filter(|(one, _)| is_it(one)).collect()
+            }
         };
         let Some((last, _)) = found.last() else {
             let message = format!("`{object}` is the certificate of a CA");

@@ -12,9 +12,8 @@ use crate::layout::IMPORTED;
 use crate::ledger::Issued;
 
 /// The keys and holders that revocations have ended.
-#[derive(Default)]
 pub(super) struct Withdrawn<'a> {
-    /// The keys of the certificates that were revoked as compromised, and are still in their files.
+    /// The compromised keys.
     keys: HashSet<Sha256>,
     /// The latest issuance of a revoked certificate for each issuer and name. An imported one has another file than the valid ones.
     holders: HashMap<(Sha256, &'a str), UnixTime>,
@@ -22,14 +21,10 @@ pub(super) struct Withdrawn<'a> {
 
 impl<'a> Withdrawn<'a> {
     pub(super) fn of(dir: &CaDir, inventory: &'a Inventory) -> Withdrawn<'a> {
-        let mut withdrawn = Withdrawn::default();
+        let mut withdrawn = Withdrawn { keys: dir.compromised_keys(inventory), holders: HashMap::new() };
         for (leaf, revoked) in
             inventory.leaves.iter().filter_map(|leaf| Some((leaf, inventory.revocation(leaf)?)))
         {
-            if revoked.reason == Reason::KeyCompromise {
-                let certificate = dir.first_in(&leaf.file).filter(|one| one.serial == leaf.serial);
-                withdrawn.keys.extend(certificate.map(|one| one.key_hash()));
-            }
             if revoked.reason != Reason::Superseded && leaf.file.starts_with(IMPORTED) {
                 let latest = withdrawn.holders.entry((leaf.issuer, &leaf.name)).or_insert(leaf.at);
                 *latest = leaf.at.max(*latest);

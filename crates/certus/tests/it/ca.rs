@@ -10,6 +10,7 @@ mod intermediates;
 mod life_cycle;
 mod lints;
 mod name_constraints;
+mod revocation;
 mod revoked_intermediate;
 mod tls_init;
 mod verifiers;

@@ -136,7 +136,17 @@ impl History {
             if known.is_empty() {
                 let at = not_before.min(not_after);
                 let (name, names, file) = (name.clone(), Vec::new(), String::new());
-                self.push(Issued { at, serial, issuer, role: Role::Agent, not_after, name, names, file });
+                self.push(Issued {
+                    at,
+                    serial,
+                    issuer,
+                    role: Role::Agent,
+                    not_after,
+                    name,
+                    names,
+                    file,
+                    key: None,
+                });
             }
             if let Some((at, reason)) = revoked {
                 self.add_revocation(Revoked { at, serial, issuer, reason, not_after });

@@ -13,9 +13,9 @@ use crate::args::options::files::{CaSelection, LifetimeArgs, SanArgs};
 rotate`.
 
 The new certificate has the subject, names, role, extensions, lifetime and key type of the old one.
-Its files are replaced and keep their owner and mode. The key is new, unless it is encrypted or not
-beside the certificate: then the same key is signed again. The old certificate stays valid until it
-expires, unless --revoke is given. If several intermediates are in use, each renews its own
+Its files are replaced and keep their owner, mode and ACL. The key is new, unless it is encrypted or
+not beside the certificate: then the same key is signed again. The old certificate stays valid until
+it expires, unless --revoke is given. If several intermediates are in use, each renews its own
 certificates; --ca FILE names another one.
 
 Exits with 0 if everything was renewed or nothing was due, with 3 if a renewal failed. With --due it
@@ -50,7 +50,7 @@ pub(crate) struct Renew {
     /// Change the key type: p256, p384, ed25519, rsa2048, rsa3072, rsa4096
     #[arg(long, value_name = "TYPE")]
     pub(crate) key_type: Option<KeyType>,
-    /// Revoke the replaced certificates
+    /// Revoke the former certificates, and update all.crl if the CA has it
     #[arg(long)]
     pub(crate) revoke: bool,
     #[command(flatten)]

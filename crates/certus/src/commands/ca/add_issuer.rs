@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::args::AddIssuer;
 use crate::commands::ca::created::{CreatedCertificate, created_authority, created_text, note_order};
-use crate::commands::ca::crl::step_for_new_ca;
+use crate::commands::ca::crl::{step_for_new_ca, update_lists};
 use crate::context::Context;
 use crate::files::ca_dir::{self, serials};
 use crate::output::format;
@@ -35,9 +35,9 @@ pub(crate) async fn run(context: &Context, add: AddIssuer) -> Result<Exit, Diagn
         return Err(Diagnostic::new(error_code::ALREADY_EXISTS, message).hint(hint));
     }
     let made = ca_dir::with_secrets(context, &add.ca_args, |secrets| {
-        dir.add_issuer(&new, secrets, now, &mut serials())
+        dir.add_issuer(&new, secrets, now, &mut serials()).map(|made| (made, secrets.clone()))
     });
-    let made = made.map_err(|diagnostic| match diagnostic.code {
+    let (made, secrets) = made.map_err(|diagnostic| match diagnostic.code {
         error_code::CA_KEY_ABSENT => diagnostic.hint(
             "use --ca-key FILE if the root's key is elsewhere. If the root belongs to another CA, run \
              `certus ca request`",
@@ -50,6 +50,7 @@ pub(crate) async fn run(context: &Context, add: AddIssuer) -> Result<Exit, Diagn
             .terminal
             .note(&format!("shortened: the root expires {end}, and no certificate can outlive it; certus ca rotate replaces the root"));
     }
+    let update = update_lists(context, &mut dir, &add.ca_args, Some(&secrets), now);
     ca_dir::note_open_keys(context, &dir, &add.ca_args);
     let named = ca_dir::given_dir(&add.ca_args);
     let report = Report { made: vec![created_authority(&made, &dir, &named)] };
@@ -68,7 +69,7 @@ pub(crate) async fn run(context: &Context, add: AddIssuer) -> Result<Exit, Diagn
             lists.map(|step| format!("\nnext  {step}")).unwrap_or_default()
         )
     });
-    Ok(Exit::Done)
+    Ok(update.exit())
 }
 
 /// Returns the constraints of the issuer that this one follows, or else of the root. `--permit` and `--exclude` each replace

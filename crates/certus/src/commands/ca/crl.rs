@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use certus_cadir::{ALL_LISTS, Access, CaDir, IssuedCrl, LEDGER, ListLifetimes, Lists, Pair};
+use certus_cadir::{ALL_LISTS, Access, CaDir, IssuedCrl, LEDGER, ListLifetimes, Lists, Pair, Secrets};
 use certus_client::files::in_shell;
 use certus_hsm::KeyUri;
 use certus_pki::reader::Contents;
-use certus_pki::{Diagnostic, Explain, Lifetime, error_code, pem};
+use certus_pki::{Diagnostic, Explain, Lifetime, UnixTime, error_code, pem};
 use serde::Serialize;
 
-use crate::args::CaCrl;
+use crate::args::{CaCrl, CaSelection};
 use crate::context::Context;
 use crate::files::output_file::{self, Ending};
 use crate::files::{self, PUBLIC, ca_dir};
@@ -197,6 +197,60 @@ pub(crate) fn enforcing_steps(command: &str, named: &Path) -> [String; 3] {
     ]
 }
 
+/// The state of `all.crl` after a change of its directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ListUpdate {
+    /// The command has written it.
+    Written,
+    /// It needs no change, or no key is available, or the directory has no such file.
+    Unchanged,
+    /// It could not be written, and the reason was printed.
+    Failed,
+}
+
+impl ListUpdate {
+    pub(crate) const fn exit(self) -> Exit {
+        if matches!(self, ListUpdate::Failed) { Exit::Problems } else { Exit::Done }
+    }
+}
+
+/// Signs the next CRLs, with their former lifetimes, if `all.crl` is behind the ledger. `secrets` are those that the command
+/// has read already. The change is committed by now, so a key that cannot be opened does not fail the command.
+pub(crate) fn update_lists(
+    context: &Context,
+    dir: &mut CaDir,
+    ca_args: &CaSelection,
+    secrets: Option<&Secrets>,
+    now: UnixTime,
+) -> ListUpdate {
+    let Ok(inventory) = dir.inventory() else { return ListUpdate::Unchanged };
+    let has_given_key = secrets.map_or(ca_args.ca_key.is_some(), |secrets| secrets.ca_key.is_some());
+    let behind = dir.cas_behind_ledger(&inventory, now).unwrap_or_default();
+    if !behind.iter().any(|files| has_given_key || dir.has(&files.key)) {
+        return ListUpdate::Unchanged;
+    }
+    let lifetimes = dir.former_list_lifetimes(&inventory, DEFAULT_LIFETIME, now);
+    let mut sign = |secrets: &Secrets| dir.issue_crls(secrets, lifetimes, now);
+    let signed = match secrets {
+        Some(secrets) => sign(secrets).map_err(|error| error.explain()),
+        None => ca_dir::with_secrets(context, ca_args, sign),
+    };
+    let why = match signed.map(|lists| lists.gaps.into_iter().find(|gap| gap.stops_all)) {
+        Ok(None) => return ListUpdate::Written,
+        Err(why) if why.code == error_code::PASSPHRASE_NEEDED => return ListUpdate::Unchanged,
+        Ok(Some(gap)) => gap.why,
+        Err(why) => why,
+    };
+    context.terminal.warning(&why.fact("not written", ALL_LISTS));
+    ListUpdate::Failed
+}
+
+/// Returns true if the directory has `all.crl`, and that has all revocations.
+pub(crate) fn has_current_lists(dir: &CaDir) -> bool {
+    let behind = dir.inventory().ok().and_then(|inventory| dir.cas_behind_ledger(&inventory, format::now()));
+    behind.is_some_and(|behind| behind.is_empty())
+}
+
 /// Returns the step that publishes a new CA's first CRL, if this directory has issued CRLs before.
 pub(crate) fn step_for_new_ca(dir: &CaDir, ca: &Path, named: &Path) -> Option<String> {
     let inventory = dir.inventory().ok()?;
@@ -206,12 +260,12 @@ pub(crate) fn step_for_new_ca(dir: &CaDir, ca: &Path, named: &Path) -> Option<St
     };
     (dir.has(ALL_LISTS) || dir.cas().iter().any(|files| has_signed(files).is_some())).then(|| {
         let file = in_shell(&named.join(ALL_LISTS));
-        format!(
-            "{}   then copy {file} to the hosts that read lists: they refuse new certificates until then",
-            command(dir, ca, false)
-        )
+        let copy =
+            format!("copy {file} to the hosts that read lists: they refuse new certificates until then");
+        if has_current_lists(dir) { copy } else { format!("{}   then {copy}", command(dir, ca, false)) }
     })
 }
+
 /// Returns a crontab line that signs new CRLs well before `nextUpdate`. Returns `None` for lifetimes below three hours.
 fn cron_line(crl: &CaCrl, needs_key: bool, needs_passphrase: bool) -> Option<String> {
     const HOUR: u32 = 3600;

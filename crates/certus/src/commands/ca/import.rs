@@ -38,21 +38,29 @@ pub(crate) async fn run(context: &Context, import: CaImport) -> Result<Exit, Dia
     progress.clear();
     let history = history.map_err(|error| error.explain())?;
     let keys = CaSelection {
-        ca: None,
+        ca: Some(import.output_dir.clone()),
         ca_key: import.ca_key.clone(),
         passphrase_file: import.passphrase_file.clone(),
     };
+    let mut passphrase = None;
     let imported = ca_dir::with_secrets(context, &keys, |secrets| match import.dry_run {
         true => history.preview(&import.output_dir, secrets, now),
         false => {
             let show = &mut |what: &str, done, all| progress.show(what, done, all);
+            passphrase.clone_from(&secrets.passphrase);
             history.write(&import.output_dir, secrets, now, &mut serials(), show)
         }
     });
     progress.clear();
     let report = Report::of(&import, tool, imported?, now);
+    let mut exit = Exit::Done;
+    if !import.dry_run && import.output_dir.join(certus_cadir::ALL_LISTS).exists() {
+        let mut dir = ca_dir::open(&keys, None, certus_cadir::Access::Change)?;
+        let secrets = certus_cadir::Secrets { passphrase, ca_key: None };
+        exit = super::crl::update_lists(context, &mut dir, &keys, Some(&secrets), now).exit();
+    }
     context.terminal.report(&report, || report.text());
-    Ok(Exit::Done)
+    Ok(exit)
 }
 
 fn add_options(source: &mut Source, import: &CaImport) -> Result<(), CaDirError> {

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::args::CaRotate;
 use crate::commands::ca::created::{CreatedCertificate, created_authority, created_text};
-use crate::commands::ca::crl::step_for_new_ca;
+use crate::commands::ca::crl::{ListUpdate, step_for_new_ca, update_lists};
 use crate::commands::ca::dependents::names;
 use crate::context::Context;
 use crate::files::ca_dir::{self, serials};
@@ -53,8 +53,11 @@ pub(crate) async fn run(context: &Context, rotate: CaRotate) -> Result<Exit, Dia
         ));
     }
     let former = dir.root().map_err(|error| error.explain())?;
+    // The key that --ca-key names may have been replaced, so only the passphrase serves the new CAs.
+    let mut passphrase = None;
     let (step, made) = if rotate.emergency {
         let made = ca_dir::with_secrets(context, &rotate.ca_args, |secrets| {
+            passphrase.clone_from(&secrets.passphrase);
             dir.rotate_in_emergency(&next, secrets, now, &mut serials())
         })?;
         ("emergency", made)
@@ -62,6 +65,7 @@ pub(crate) async fn run(context: &Context, rotate: CaRotate) -> Result<Exit, Dia
         (
             "activated",
             ca_dir::with_secrets(context, &rotate.ca_args, |secrets| {
+                passphrase.clone_from(&secrets.passphrase);
                 dir.activate_rotation(next.issuer_place.as_ref(), secrets, now, &mut serials())
             })?,
         )
@@ -85,6 +89,9 @@ pub(crate) async fn run(context: &Context, rotate: CaRotate) -> Result<Exit, Dia
             context.terminal.note("the next root expires before the old one; --lifetime sets its lifetime");
         }
     }
+    let secrets = certus_cadir::Secrets { passphrase, ca_key: None };
+    let update = (rotate.emergency || rotate.activate)
+        .then(|| update_lists(context, &mut dir, &rotate.ca_args, Some(&secrets), now));
     ca_dir::note_open_keys(context, &dir, &rotate.ca_args);
     let to_issue_again = old_ones(&dir, now)?;
     let report = Report {
@@ -94,7 +101,7 @@ pub(crate) async fn run(context: &Context, rotate: CaRotate) -> Result<Exit, Dia
         to_issue_again,
     };
     context.terminal.report(&report, || report_text(&report));
-    Ok(Exit::Done)
+    Ok(update.map_or(Exit::Done, ListUpdate::exit))
 }
 
 /// Notes the constraints of an imported root that the next root lacks.

@@ -1,18 +1,18 @@
 //! `certus cert renew`: renews certificates of a CA in files, with the same names and lifetime.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use certus_cadir::{
-    Access, CaDir, Existing, Issued, PlannedRenewal, RenewalPlan, RenewalSigners, Renewed, RenewedBy,
-    Selection, Signing, SkipReason,
+    ALL_LISTS, Access, CaDir, Issued, PlannedRenewal, RenewalPlan, RenewalSigners, Renewed, RenewedBy,
+    Secrets, Selection, Signing, SkipReason,
 };
 use certus_client::files::in_shell;
-use certus_pki::{Diagnostic, Explain, Reason, UnixTime, error_code};
+use certus_pki::{Diagnostic, Explain, UnixTime, error_code};
 use serde::Serialize;
 
 use crate::args::Renew;
 use crate::commands::ca::created::{CreatedCertificate, created_leaf, created_text, note_limits};
+use crate::commands::ca::crl::{ListUpdate, command, has_current_lists, update_lists};
 use crate::commands::ca::dependents::names;
 use crate::context::Context;
 use crate::files::ca_dir::{self, serials};
@@ -78,16 +78,26 @@ pub(crate) async fn run(context: &Context, renew: Renew) -> Result<Exit, Diagnos
         parts.iter().filter(|part| !part.plan.renewals.is_empty()).map(|part| &part.by).collect();
     if renew.dry_run || signers.is_empty() {
         parts.iter().for_each(|part| note_other_issuer(context, &dir, part));
-        return Ok(report(context, &renew, &parts, Vec::new(), now));
+        // An interrupted attempt may have renewed all certificates, and written no lists.
+        let lists = match renew.revoke && !renew.dry_run && dir.has(ALL_LISTS) && !has_current_lists(&dir) {
+            true => {
+                drop(dir);
+                let mut dir = ca_dir::open(&renew.ca_args, None, Access::Change)?;
+                Some(publish(context, &mut dir, &renew, None, now))
+            }
+            false => None,
+        };
+        return Ok(report(context, &renew, &parts, Vec::new(), lists, now));
     }
     drop(dir);
     let mut dir = ca_dir::open(&renew.ca_args, None, Access::Change)?;
-    let signings: BTreeMap<RenewedBy, Signing> = ca_dir::with_secrets(context, &renew.ca_args, |secrets| {
+    let (signings, secrets) = ca_dir::with_secrets(context, &renew.ca_args, |secrets| {
         let open = |by: &RenewedBy| match by {
             RenewedBy::Own(file) => dir.signing_in(file, secrets),
             _ => ca_dir::signing_at(&dir, &ca_dir::ca_path(&renew.ca_args, None), secrets, now),
         };
-        signers.iter().map(|&by| Ok((by.clone(), open(by)?))).collect()
+        let signings = signers.iter().map(|&by| open(by).map(|signing| (by.clone(), signing)));
+        Ok((signings.collect::<Result<BTreeMap<_, _>, _>>()?, secrets.clone()))
     })?;
     ca_dir::note_open_keys(context, &dir, &renew.ca_args);
     // Another process may have renewed some of them before this one got the lock.
@@ -98,7 +108,34 @@ pub(crate) async fn run(context: &Context, renew: Renew) -> Result<Exit, Diagnos
             made.extend(renew_part(context, &mut dir, &renew, part, signing, now)?);
         }
     }
-    Ok(report(context, &renew, &parts, made, now))
+    let lists = renew.revoke.then(|| publish(context, &mut dir, &renew, Some(&secrets), now));
+    Ok(report(context, &renew, &parts, made, lists, now))
+}
+
+/// The state of the CRLs after `--revoke`.
+struct Published {
+    update: ListUpdate,
+    /// The step by which hosts learn of the revocations.
+    step: String,
+}
+
+fn publish(
+    context: &Context,
+    dir: &mut CaDir,
+    renew: &Renew,
+    secrets: Option<&Secrets>,
+    now: UnixTime,
+) -> Published {
+    let update = update_lists(context, dir, &renew.ca_args, secrets, now);
+    let copy = format!("copy {} to the hosts", in_shell(&ca_dir::given_dir(&renew.ca_args).join(ALL_LISTS)));
+    let step = match has_current_lists(dir) {
+        true => format!("{copy}: it lists the former certificates"),
+        false => format!(
+            "{}   creates the lists; {copy}",
+            command(dir, &ca_dir::ca_path(&renew.ca_args, None), false)
+        ),
+    };
+    Published { update, step }
 }
 
 /// The renewals of one CA.
@@ -121,18 +158,14 @@ fn renew_part(
     let Part { plan, expiry, .. } = part;
     note_same_keys(context, &plan.renewals);
     note_extensions(context, &plan.renewals, signing);
-    let (old, leaves): (Vec<Issued>, Vec<_>) =
-        plan.renewals.drain(..).map(|planned| (planned.old, planned.renewal.leaf)).unzip();
-    let made = dir
-        .issue(signing, leaves, Existing::Replace, now, &mut serials())
-        .map_err(|error| error.explain())?;
+    let renewed = dir.renew(signing, &std::mem::take(&mut plan.renewals), renew.revoke, now, &mut serials());
+    let (made, revoked) = renewed.map_err(|error| error.explain())?;
     note_limits(context, &made);
     plan.is_limited_by_ca |= renew.due && expiry.is_near(now) && made.iter().any(|leaf| leaf.shortened);
-    if renew.revoke && !old.is_empty() {
-        dir.revoke(&old, Reason::Superseded, now).map_err(|error| error.explain())?;
+    if !revoked.is_empty() {
         dir.inventory()
             .iter()
-            .for_each(|inventory| ca_dir::note_shared_serials(context, inventory, &old, now));
+            .for_each(|inventory| ca_dir::note_shared_serials(context, inventory, &revoked, now));
     }
     let given_dir = ca_dir::given_dir(&renew.ca_args);
     Ok(made.iter().map(|leaf| created_leaf(leaf, dir, &given_dir)).collect())
@@ -190,6 +223,7 @@ fn report(
     renew: &Renew,
     parts: &[Part],
     made: Vec<CreatedCertificate>,
+    lists: Option<Published>,
     now: UnixTime,
 ) -> Exit {
     let old_certificate = |PlannedRenewal { old, status, .. }: &PlannedRenewal| OldCertificate {
@@ -226,13 +260,13 @@ fn report(
             .collect(),
         next_due: next_due.map(|due| due.to_string()),
     };
-    let ca = ca_dir::ca_path(&renew.ca_args, None);
-    context.terminal.report(&report, || report_text(&report, renew, &ca, next_due, now));
+    let exit = lists.as_ref().map_or(Exit::Done, |lists| lists.update.exit());
+    context.terminal.report(&report, || report_text(&report, lists.map(|lists| lists.step), next_due, now));
     for part in parts.iter().filter(|part| part.plan.is_limited_by_ca || part.expiry.is_near(now)) {
         context.terminal.warning(&part.expiry.explain(now));
     }
     if report.left.is_empty() && parts.iter().all(|part| !part.plan.is_limited_by_ca) {
-        Exit::Done
+        exit
     } else {
         Exit::Problems
     }
@@ -240,8 +274,7 @@ fn report(
 
 fn report_text(
     report: &Report,
-    renew: &Renew,
-    ca: &Path,
+    list_step: Option<String>,
     next_due: Option<UnixTime>,
     now: UnixTime,
 ) -> String {
@@ -266,15 +299,11 @@ fn report_text(
             .map_or_else(String::new, |due| format!("; the next one is due {}", due.relative_to(now)));
         parts.push(format!("nothing to renew{next}"));
     }
-    if !report.made.is_empty() {
-        let copy = "copy them to their hosts, and reload the services there";
-        parts.push(format!("next  {copy}"));
-        if renew.revoke {
-            parts.push(format!(
-                "      certus ca crl --ca {}   creates the lists; copy all.crl to the hosts",
-                in_shell(ca)
-            ));
-        }
+    let copy = (!report.made.is_empty())
+        .then(|| "copy them to their hosts, and reload the services there".to_owned());
+    let steps: Vec<String> = copy.into_iter().chain(list_step).collect();
+    if !steps.is_empty() {
+        parts.push(format!("next  {}", steps.join("\n      ")));
     }
     parts.join("\n")
 }

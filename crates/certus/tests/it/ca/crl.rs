@@ -150,8 +150,8 @@ fn the_printed_steps_keep_one_file_whole_through_a_rotation() {
     nightly();
     world.run(&["ca", "rotate", "--ca", "pki"]).ok();
     let steps = world.run(&["ca", "rotate", "--ca", "pki", "--activate"]).ok().stdout;
-    assert!(steps.contains("1  certus ca crl --ca pki"), "{steps}");
-    nightly();
+    assert!(steps.contains("1  copy pki/all.crl"), "{steps}");
+    fs::copy(world.path("pki/all.crl"), world.path("all.crl")).unwrap();
     world.run(&["cert", "issue", "--role", "client", "ann", "--ca", "pki"]).ok();
     assert!(
         is_accepted(&world, "pki/ca-bundle.crt", "ann") && is_accepted(&world, "pki/ca-bundle.crt", "client")

@@ -223,5 +223,6 @@ fn printed_commands_work_with_blanks_in_paths() {
     paste(&world, &said, "next      ");
     let said = world.run(&["ca", "rotate", "--ca", "my pki"]).ok().stdout;
     let said = paste(&world, &said, "      2  ");
-    paste(&world, &said, "next  1  ");
+    assert!(said.contains("next  1  copy 'my pki/all.crl'"), "{said}");
+    paste(&world, &said, "      2  ");
 }

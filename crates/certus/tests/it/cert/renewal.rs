@@ -56,14 +56,14 @@ fn a_renewed_certificate_keeps_its_properties() {
     world.run(&["cert", "renew", "host-a", "--dns", "other.name", "--ca", "certs"]).ok();
     assert_eq!(info(&world, cert)["names"], serde_json::json!(["host-a", "10.0.0.9", "other.name"]));
     world.run(&["cert", "renew", "--all", "--dns", "other.name", "--ca", "certs"]).failed(2, "CT-5101");
-    // The old certificates were not revoked; with --revoke they are.
+    // The old certificates were not revoked; with --revoke all six are.
     let revoked = ["cert", "list", "--ca", "certs", "--revoked", "--json"];
     assert_eq!(list(&world.run(&revoked).ok().json()["certificates"]), 0);
     world.run(&["cert", "renew", "host-a", "--revoke", "--ca", "certs"]).ok();
     let revoked = world.run(&revoked).ok().json();
     assert_eq!(
         (list(&revoked["certificates"]), &revoked["certificates"][0]["reason"]),
-        (1, &"superseded".into())
+        (6, &"superseded".into())
     );
     world.run(&["cert", "revoke", "host-a", "--ca", "certs"]).ok();
     let refused = world.run(&["cert", "renew", "host-a", "--ca", "certs"]).failed(1, "CT-2214");

@@ -1,11 +1,13 @@
 //! `certus cert revoke` for a CA directory. Peers learn of the revocation from the next revocation list.
 
-use certus_cadir::{Access, Role, may_sign_lists};
-use certus_pki::{Diagnostic, Explain, error_code};
+use certus_cadir::{ALL_LISTS, Access, CaDir, CaDirError, Issued, Role, may_sign_lists};
+use certus_client::files::in_shell;
+use certus_pki::{Diagnostic, Explain, UnixTime, error_code};
 use serde::Serialize;
 
 use crate::args::Revoke;
-use crate::commands::ca::crl::{command, enforcing_steps};
+use crate::commands::ca::crl::{ListUpdate, command, enforcing_steps, update_lists};
+use crate::commands::ca::dependents::names;
 use crate::context::Context;
 use crate::files::ca_dir;
 use crate::output::format;
@@ -33,12 +35,23 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
     let now = format::now();
     let mut dir = ca_dir::open(&revoke.ca_args, None, Access::Change)?;
     let inventory = dir.inventory().map_err(|error| error.explain())?;
-    let certs = match ca_dir::record_in_file(object, &dir, &inventory)? {
-        Some(issued) => inventory.revocable(issued),
-        None => inventory.find(object, now),
+    let named = match ca_dir::record_in_file(object, &dir, &inventory)? {
+        Some(issued) => vec![issued],
+        None => {
+            let found = inventory.known(object, now).map_err(|error| error.explain())?;
+            found.into_iter().map(|(issued, _)| issued.clone()).collect()
+        }
     };
-    let certs = certs.map_err(|error| error.explain())?;
-    ca_dir::note_shared_serials(context, &inventory, &certs, now);
+    let plan = match dir.plan_revocation(&inventory, &named, revoke.reason, now) {
+        Err(CaDirError::AlreadyRevoked { .. })
+            if !revoke.dry_run && finishes_lists(context, &mut dir, revoke, now) =>
+        {
+            None
+        }
+        plan => Some(plan.map_err(|error| error.explain())?),
+    };
+    let certs = plan.as_ref().map_or(&[][..], |plan| &plan.certs);
+    ca_dir::note_shared_serials(context, &inventory, certs, now);
     if revoke.dry_run {
         let effect = certus_server::EffectReport {
             subject: "certificate".to_owned(),
@@ -46,34 +59,25 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
             count: certs.len() as u64,
             names: certs.iter().map(|cert| cert.serial.to_string()).collect(),
             text: "certificates: revoked".to_owned(),
-            remedy: Some("create the list with `certus ca crl`, and copy it to the hosts".to_owned()),
+            remedy: Some(match dir.has(ALL_LISTS) {
+                true => format!("copy the new {ALL_LISTS} to the hosts"),
+                false => "create the list with `certus ca crl`, and copy it to the hosts".to_owned(),
+            }),
         };
         return Ok(crate::events::effects::report_dry_run(context, &[effect]));
     }
-    dir.revoke(&certs, revoke.reason, now).map_err(|error| error.explain())?;
+    let mut update = ListUpdate::Written;
+    if let Some(plan) = &plan {
+        dir.revoke(&inventory, plan, now).map_err(|error| error.explain())?;
+        update = update_lists(context, &mut dir, &revoke.ca_args, None, now);
+    }
     let report = Report {
-        name: certs.first().map(|cert| cert.name.clone()).unwrap_or_default(),
+        name: named.first().map(|cert| cert.name.clone()).unwrap_or_default(),
         serials: certs.iter().map(|cert| cert.serial.to_string()).collect(),
         reason: revoke.reason.to_string(),
         revoked_at: now.to_string(),
     };
-    let ca = ca_dir::ca_path(&revoke.ca_args, None);
-    let named = ca_dir::given_dir(&revoke.ca_args);
-    let signer = dir.cas().into_iter().find_map(|files| {
-        let signer = dir.certificates(&files.cert).ok()?.remove(0);
-        certs.iter().any(|cert| cert.issuer == signer.key_hash()).then_some((signer, dir.has(&files.key)))
-    });
-    let steps = match signer {
-        Some((signer, _)) if !may_sign_lists(&signer) => {
-            vec![format!(
-                "nobody learns of it: {} may not sign lists. A cluster that adopts this CA enforces it",
-                signer.subject
-            )]
-        }
-        signer => {
-            enforcing_steps(&command(&dir, &ca, signer.is_some_and(|(_, has_key)| !has_key)), &named).to_vec()
-        }
-    };
+    let steps = steps(&dir, revoke, if certs.is_empty() { &named } else { certs }, now);
     context.terminal.report(&report, || {
         let mut text = format!(
             "revoked   {}   {}   {}",
@@ -84,6 +88,10 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
         if certs.len() > 1 {
             text += &format!("\nserials   {}", report.serials.join(", "));
         }
+        let others = names(certs.iter().map(|cert| &cert.name[..]).filter(|name| *name != report.name));
+        if !others.is_empty() {
+            text += &format!("\nalso      {others}");
+        }
         text + &format!("\nnext      {}", steps.join("\n          "))
     });
     if certs.iter().any(|cert| cert.role == Role::Issuer) {
@@ -93,5 +101,38 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
     }
     ca_dir::note_unrecorded(context, &inventory);
     ca_dir::note_adopted(context, &inventory);
-    Ok(Exit::Done)
+    Ok(update.exit())
+}
+
+/// Writes the lists that an earlier attempt has left out. Returns true if there were such.
+fn finishes_lists(context: &Context, dir: &mut CaDir, revoke: &Revoke, now: UnixTime) -> bool {
+    update_lists(context, dir, &revoke.ca_args, None, now) == ListUpdate::Written
+}
+
+/// Returns the steps by which hosts learn that `certs` are revoked.
+fn steps(dir: &CaDir, revoke: &Revoke, certs: &[Issued], now: UnixTime) -> Vec<String> {
+    let named = ca_dir::given_dir(&revoke.ca_args);
+    let mut signers: Vec<_> = dir
+        .cas()
+        .into_iter()
+        .filter_map(|files| Some((dir.certificates(&files.cert).ok()?.remove(0), files)))
+        .collect();
+    signers.retain(|(signer, _)| certs.iter().any(|cert| cert.issuer == signer.key_hash()));
+    if let Some((signer, _)) = signers.iter().find(|(signer, _)| !may_sign_lists(signer)) {
+        return vec![format!(
+            "nobody learns of it: {} may not sign lists. A cluster that adopts this CA enforces it",
+            signer.subject
+        )];
+    }
+    let needs_key = signers.iter().any(|(_, files)| !dir.has(&files.key));
+    let [create, copy, configure] =
+        enforcing_steps(&command(dir, &ca_dir::ca_path(&revoke.ca_args, None), needs_key), &named);
+    let behind = dir.inventory().ok().and_then(|inventory| dir.cas_behind_ledger(&inventory, now));
+    if behind.is_some_and(|behind| signers.iter().all(|(_, files)| !behind.contains(files))) {
+        return vec![
+            format!("copy {} to every host: it lists this revocation", in_shell(&named.join(ALL_LISTS))),
+            configure,
+        ];
+    }
+    vec![create, copy, configure]
 }
