@@ -70,6 +70,9 @@ pub enum Feature {
     /// Managers record whether a login has shown all its addresses, and a block of an address ends the others. A block
     /// keeps the reason `keyCompromise`, whenever that is reported.
     StrictBlocks,
+    /// A withdrawal covers all that its party could return with: other certificates, the join token, the ACME account.
+    /// Every other change of the log since the release with `strict-blocks` shares this feature.
+    SafeDefaults,
 }
 
 impl Feature {
@@ -102,6 +105,7 @@ impl Feature {
         Feature::RuleOptions,
         Feature::HandOver,
         Feature::StrictBlocks,
+        Feature::SafeDefaults,
     ];
 
     /// Returns the name.
@@ -134,6 +138,7 @@ impl Feature {
             Feature::RuleOptions => "rule-options",
             Feature::HandOver => "hand-over",
             Feature::StrictBlocks => "strict-blocks",
+            Feature::SafeDefaults => "safe-defaults",
         }
     }
 }
