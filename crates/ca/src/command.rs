@@ -3,6 +3,7 @@
 //! A command contains everything it needs: its proposer adds times, serials and signed certificates, so that
 //! every replica reaches the same decision (I2).
 
+mod amendment;
 mod life_cycle;
 mod requester;
 mod service;
@@ -16,6 +17,7 @@ use certus_pki::{
 use crate::record::{AdoptedCert, AdoptedIssuer, Policy};
 
 pub use crate::record::settings::Settings;
+pub use amendment::Amendment;
 pub use life_cycle::{BeginGeneration, LifeCycleCommand, RuleRequest};
 pub use service::{
     AccountChange, CreateServiceToken, ProofOutcome, ServiceCommand, ServiceReply, ServiceRequest,
@@ -230,6 +232,13 @@ pub enum Command {
     Service(ServiceCommand),
     /// An event in the life of the cluster.
     LifeCycle(LifeCycleCommand),
+    /// Changes a part of a record, and keeps the rest.
+    Amend {
+        /// The change.
+        amendment: Amendment,
+        /// The requesting identity.
+        by: SpiffeId,
+    },
 }
 
 impl Command {
@@ -246,6 +255,7 @@ impl Command {
             Command::AdoptIssuer { .. } => Some(Feature::AdoptedLists),
             Command::SetPolicy { .. } | Command::SetGrant { .. } => Some(Feature::ClusterPolicy),
             Command::SetPublicUrl { .. } => Some(Feature::PublicUrl),
+            Command::Amend { .. } => Some(Feature::SafeDefaults),
             Command::Service(command) => Some(command.feature()),
             Command::LifeCycle(command) => command.feature(),
             // These two enable features: the first is only proposed if every manager supports features, and

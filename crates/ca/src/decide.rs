@@ -32,6 +32,7 @@ use certus_pki::{Certificate, UnixTime};
 
 pub(crate) use change_set::ChangeSet;
 pub(crate) use overlay::Overlay;
+pub use policy::amendment::names_of_token;
 
 use crate::command::{Command, LifeCycleCommand, Reply, Target};
 use crate::plan::{Abort, initialised_cluster, separate_refusal};
@@ -143,6 +144,9 @@ pub(crate) fn execute(
     change_set.is_preview = is_preview;
     let mut reply = match command {
         Command::Genesis(_) => return Err(Refusal::NotInitialised.into()),
+        Command::Amend { amendment, by } => {
+            return execute(view, at, &amendment.resolve(view, by)?, from, is_preview);
+        }
         Command::CreateToken(create) => token::create(&mut change_set, create)?,
         Command::RevokeToken { token, by } => token::revoke(&mut change_set, token, by)?,
         Command::Admit { request, planned_at, der } => {
@@ -231,6 +235,10 @@ fn audit_refusal(
     let event = match command {
         // The cluster does not exist, or the client is not authenticated.
         Command::Genesis(_) | Command::Admit { .. } => return Ok(Vec::new()),
+        Command::Amend { .. } if crate::read::cluster(view)?.is_none() => return Ok(Vec::new()),
+        Command::Amend { amendment, by } => {
+            return audit_refusal(view, at, &amendment.resolve(view, by)?, from, refusal);
+        }
         Command::CreateToken(create) => token::creation_event(view, create)?,
         Command::RevokeToken { token, .. } => Event::TokenRevoked { token: *token },
         Command::Renew { request, .. } => Event::Renewed { from: request.from, cert: None },

@@ -26,12 +26,12 @@ mod tables;
 mod tests;
 
 pub use command::{
-    AccountChange, AdoptCa, BeginGeneration, Command, CreateServiceToken, CreateToken, Genesis,
+    AccountChange, AdoptCa, Amendment, BeginGeneration, Command, CreateServiceToken, CreateToken, Genesis,
     IssueDecision, Issued, JoinRequest, LifeCycleCommand, ProofOutcome, RegisterManager, RenewRequest, Reply,
     RotateRoot, RuleRequest, ServiceCommand, ServiceReply, ServiceRequest, Settings, Target, UnrecordedCert,
     check_settings,
 };
-pub use decide::{Decision, Write, apply, apply_from, decide};
+pub use decide::{Decision, Write, apply, apply_from, decide, names_of_token};
 pub use life_cycle::{
     Acceptance, Circumstances, Effect, Effects, Notice, OLDER_RELOADS_WITHIN, Outcome, Outstanding, Presence,
     RenewReason, Standing, Standings, Step, Subject, Usage, checklist, dependents_to_renew, finish_waits_for,

@@ -700,6 +700,12 @@ pub struct Policy {
     /// manager of an older version answers without it.
     #[prost(string, optional, tag = "3")]
     pub public_url: ::core::option::Option<::prost::alloc::string::String>,
+    /// In a request: true if `recover_within_secs` is only what the caller has read, and the current value stays.
+    #[prost(bool, tag = "4")]
+    pub keeps_recover_within: bool,
+    /// The same for `forget_after_secs`.
+    #[prost(bool, tag = "5")]
+    pub keeps_forget_after: bool,
 }
 /// The lifetimes of new certificates, and the key type of new issuers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

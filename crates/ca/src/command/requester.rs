@@ -37,6 +37,7 @@ impl Command {
             | Command::Recover { by }
             | Command::UseFeature { by, .. }
             | Command::Resume { by }
+            | Command::Amend { by, .. }
             | Command::RevokeUnrecorded { by, .. } => Some(by),
             Command::Service(command) => Some(command.by()),
             Command::LifeCycle(command) => Some(command.by()),

@@ -1,6 +1,8 @@
 //! Changes the settings of a running cluster: its policy, its public address, and the grants of its
 //! operators.
 
+pub(super) mod amendment;
+
 use certus_pki::{Grant, PublicUrl, Role, SpiffeId};
 
 use super::ChangeSet;

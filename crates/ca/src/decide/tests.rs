@@ -1,6 +1,7 @@
 //! A cluster's life cycle: initialisation, tokens, joins, renewals, revocations.
 
 mod adopt;
+mod amendments;
 mod audit;
 mod clock;
 mod expired_revocations;

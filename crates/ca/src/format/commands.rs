@@ -2,9 +2,10 @@
 
 use super::{Document, Malformed, Persist, Reader, Writer, persist_enum, persist_struct};
 use crate::command::{
-    AdoptCa, Command, CreateToken, Genesis, Issued, JoinRequest, RegisterManager, RenewRequest, Reply,
-    RotateRoot, Settings, Target, UnrecordedCert,
+    AdoptCa, Amendment, Command, CreateToken, Genesis, Issued, JoinRequest, RegisterManager, RenewRequest,
+    Reply, RotateRoot, Settings, Target, UnrecordedCert,
 };
+use crate::record::TokenName;
 use crate::refusal::{Refusal, RenewalDenied, RuleRefusal};
 
 persist_enum!(Command, "command" {
@@ -40,7 +41,17 @@ persist_enum!(Command, "command" {
     61 = RegisterManagerWithFeatures { registration, features };
     80 = Service(command);
     90 = LifeCycle(command);
+    91 = Amend { amendment, by };
 });
+
+persist_enum!(Amendment, "amendment" {
+    1 = Policy { recover_within, forget_after };
+    2 = Settings { leaf_lifetime, issuer_lifetime, operator_lifetime, key_type };
+    3 = Terms { token, leaf_lifetime, forget_after, profiles, added, removed };
+    4 = Rule { rule, version };
+});
+
+persist_enum!(TokenName, "name of a token" { 1 = San(name); 2 = Range(range); });
 
 persist_struct! {
     Settings { leaf_lifetime, issuer_lifetime }

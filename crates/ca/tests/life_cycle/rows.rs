@@ -125,6 +125,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
         Command::Promote { .. } | Command::SetPublicUrl { .. } | Command::Resume { .. } => NO_RIGHTS,
         Command::RegisterManager(_) | Command::Restore { .. } | Command::Recover { .. } => OLD_LOGS,
         Command::DistrustIssuers { .. } | Command::RevokeUnrecorded { .. } => PART,
+        Command::Amend { .. } => Place::Absent("it resolves to another command"),
         Command::SetPolicy { .. } | Command::DistrustAdoptedCa { .. } => {
             Place::Absent("it concerns one kind of holder, and has tests of its own")
         }

@@ -1,6 +1,7 @@
 //! The `Cluster` service: status, tokens, nodes, certificates and managers.
 
 mod adopted_lists;
+mod amend;
 pub(super) mod blocks;
 mod events;
 mod outlook;

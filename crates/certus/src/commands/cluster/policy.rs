@@ -122,6 +122,8 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         if let Some(after) = set.forget_after {
             policy.forget_after_secs = after.0.map(Lifetime::secs);
         }
+        policy.keeps_recover_within = set.recover_within.is_none();
+        policy.keeps_forget_after = set.forget_after.is_none();
         let sets_url = set.url.is_some();
         let url = set.url.map(|url| url.0.map(|url| url.to_string()).unwrap_or_default());
         policy = managers
@@ -148,7 +150,7 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             managers.set_webhook(request).await.map_err(|why| after(is_changed || sets_policy, why))?;
         status.webhook = managers.status().await.ok().and_then(|status| status.webhook);
     }
-    let v1::Policy { recover_within_secs, forget_after_secs, public_url } = policy;
+    let v1::Policy { recover_within_secs, forget_after_secs, public_url, .. } = policy;
     let url = public_url.filter(|url| !url.is_empty());
     let report = Report {
         recover_within_secs,

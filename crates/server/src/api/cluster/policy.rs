@@ -1,6 +1,6 @@
 //! Changes the policy and the public URL of a running cluster.
 
-use certus_ca::{Command, Policy};
+use certus_ca::{Amendment, Command, Policy};
 use certus_pki::{Feature, Lifetime, PublicUrl, SpiffeId};
 use certus_wire::{parsed, v1};
 use tonic::Status;
@@ -18,30 +18,32 @@ impl Cluster {
     ) -> Result<v1::Policy, Status> {
         let url = request.public_url.as_deref();
         let url = url.map(read_url).transpose()?;
-        let policy = Policy {
-            recover_within: Lifetime::from_secs(request.recover_within_secs),
-            forget_after: request.forget_after_secs.map(Lifetime::from_secs),
+        let amendment = Amendment::Policy {
+            recover_within: (!request.keeps_recover_within)
+                .then(|| Lifetime::from_secs(request.recover_within_secs)),
+            forget_after: (!request.keeps_forget_after)
+                .then(|| request.forget_after_secs.map(Lifetime::from_secs)),
         };
         let state = &self.context.state;
-        let known = state.read(|view| certus_ca::policy(view)).map_err(|error| refuse(&error))?;
+        let current = || state.read(|view| certus_ca::policy(view)).map_err(|error| refuse(&error));
+        let unchanged = Command::SetPolicy { policy: current()?, by: by.clone() };
+        let is_same = self.resolved(&amendment, &by)? == unchanged;
         // Enable the feature only if the policy changes: that fails while a manager is unreachable or older.
         if url.is_some() {
             use_feature(&self.context.managers, Feature::PublicUrl).await.map_err(|error| refuse(&error))?;
         }
-        if url.is_none() || policy != known {
+        if url.is_none() || !is_same {
             self.use_policy().await?;
-            self.propose(&Command::SetPolicy { policy, by: by.clone() }).await?;
+            self.propose(&self.amending(amendment, &by).await?).await?;
         }
         if let Some(url) = url {
             let set = self.propose(&Command::SetPublicUrl { url, by }).await;
-            set.map_err(
-                |status| if policy == known { status } else { after(&status, "the policy is changed") },
-            )?;
+            set.map_err(|status| if is_same { status } else { after(&status, "the policy is changed") })?;
             // The operator's next command may renew all nodes.
             self.context.issuers.wait_until_current().await;
         }
         let url = state.public_url().map_err(|error| refuse(&error))?;
-        Ok(policy_to_wire(policy, url.as_ref()))
+        Ok(policy_to_wire(current()?, url.as_ref()))
     }
 }
 
@@ -55,5 +57,6 @@ pub(super) fn policy_to_wire(policy: Policy, url: Option<&PublicUrl>) -> v1::Pol
         recover_within_secs: policy.recover_within.secs(),
         forget_after_secs: policy.forget_after.map(Lifetime::secs),
         public_url: Some(url.map(PublicUrl::to_string).unwrap_or_default()),
+        ..v1::Policy::default()
     }
 }

@@ -1,8 +1,8 @@
 //! Changes the lifetimes and the key type of the cluster, and the terms of its tokens.
 
 use certus_ca::{
-    AnyToken, ClusterState, Effects, HolderKind, IssuerState, IssuerView, LifeCycleCommand, Outcome, Refusal,
-    ServiceProfile, Settings, Subject, TokenName,
+    Amendment, AnyToken, ClusterState, Effects, HolderKind, IssuerState, IssuerView, LifeCycleCommand,
+    Outcome, Refusal, ServiceProfile, Subject, TokenName,
 };
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::escape::shorten;
@@ -50,34 +50,26 @@ impl Cluster {
         let key_type = request.key_type.as_deref().map(|name| parsed("key_type", name)).transpose();
         let key_type = key_type.map_err(|error| refuse(&error))?;
         let (before, issuers) = self.prepare_change().await?;
-        let settings = Settings {
-            leaf_lifetime: request
-                .leaf_lifetime_secs
-                .map_or(before.settings.leaf_lifetime, Lifetime::from_secs),
-            issuer_lifetime: request
-                .issuer_lifetime_secs
-                .map_or(before.settings.issuer_lifetime, Lifetime::from_secs),
-        };
-        let of_operators = before.life_cycle.as_ref().and_then(|state| state.operator_lifetime);
-        let operator_lifetime = request.operator_lifetime_secs.map_or(of_operators, unless_zero);
-        if settings.leaf_lifetime.max(operator_lifetime.unwrap_or(settings.leaf_lifetime))
-            > before.signed_lifetime()
-        {
+        let leaf_lifetime = request.leaf_lifetime_secs.map(Lifetime::from_secs);
+        let issuer_lifetime = request.issuer_lifetime_secs.map(Lifetime::from_secs);
+        let operator_lifetime = request.operator_lifetime_secs.map(unless_zero);
+        if leaf_lifetime.max(operator_lifetime.flatten()) > Some(before.signed_lifetime()) {
             crate::state::company::require_room_for_issuer(&self.context.state)
                 .map_err(|error| refuse(&error))?;
         }
         let is_new_type = key_type.is_some_and(|key_type| key_type != self.key_type(&before));
-        let key_type = key_type.or(before.key_type());
-        let set = LifeCycleCommand::SetSettings { settings, operator_lifetime, key_type, by: by.clone() };
-        if request.role_in_subject.is_some() {
-            use_feature(&self.context.managers, Feature::GrantedNames)
-                .await
-                .map_err(|error| refuse(&error))?;
-        }
+        let set = Amendment::Settings { leaf_lifetime, issuer_lifetime, operator_lifetime, key_type };
+        let used = match request.role_in_subject {
+            Some(true) => use_feature(&self.context.managers, Feature::GrantedNames).await,
+            // Without `safe-defaults`, the log cannot record that new nodes get a bare id too.
+            Some(false) => self.use_all_features().await,
+            None => Ok(()),
+        };
+        used.map_err(|error| refuse(&error))?;
         let only_subject =
             v1::SetSettingsRequest { role_in_subject: request.role_in_subject, ..Default::default() };
         if *request != only_subject {
-            self.propose(&set.into()).await?;
+            self.propose(&self.amending(set, &by).await?).await?;
         }
         if let Some(has_role) = request.role_in_subject {
             let set =
@@ -103,23 +95,10 @@ impl Cluster {
         let (before, issuers) = self.prepare_change().await?;
         let state = &self.context.state;
         let unknown_token = || refuse(&Refusal::UnknownToken { token: id });
-        let read = state.read(|view| {
-            let names = match AnyToken::read(view, &id)? {
-                Some(AnyToken::Node(token)) => Some(TokenName::join(&token.sans, &[])),
-                Some(AnyToken::Service(token)) => Some(certus_ca::token_names(view, &token)?),
-                None => None,
-            };
-            Ok((names, certus_ca::terms(view, &id)?))
-        });
-        let (names, terms) = read.map_err(|error| refuse(&error))?;
-        let mut names = names.ok_or_else(unknown_token)?;
-        let has_ranges = names.iter().chain(&added).any(TokenName::is_range);
-        let mut terms = terms.unwrap_or_default();
-        terms.leaf_lifetime = request.leaf_lifetime_secs.map_or(terms.leaf_lifetime, unless_zero);
-        terms.forget_after = request.forget_after_secs.map_or(terms.forget_after, unless_zero);
-        if !request.profiles.is_empty() {
-            terms.profiles = read_profiles(&request.profiles)?;
-        }
+        let names = state.read(|view| certus_ca::names_of_token(view, &id));
+        let names = names.map_err(|error| refuse(&error))?.ok_or_else(unknown_token)?;
+        let profiles =
+            (!request.profiles.is_empty()).then(|| read_profiles(&request.profiles)).transpose()?;
         let lost = state.scan(|view| certus_ca::journal::lost_names(view, &id, state.now()));
         let lost = TokenName::join(&lost.map_err(|error| refuse(&error))?, &[]);
         if let Some(unknown) = removed.iter().find(|name| !names.contains(name) && !lost.contains(name)) {
@@ -147,22 +126,18 @@ impl Cluster {
                 "repeat the command with --san NAME for each that stays, and --remove-san NAME for each to revoke",
             )));
         }
-        names.retain(|name| !removed.contains(name));
-        for name in added {
-            if !names.contains(&name) {
-                names.push(name);
-            }
-        }
-        let (names, ranges) = TokenName::split(names);
-        let command = if has_ranges {
+        if names.iter().chain(&added).any(TokenName::is_range) {
             use_features(&self.context).await.map_err(|error| refuse(&error))?;
-            LifeCycleCommand::SetTermsAndRanges { token: id, terms, names, ranges, by: by.clone() }
-        } else {
-            LifeCycleCommand::SetTerms { token: id, terms, names, by: by.clone() }
+        }
+        let has_removal = !removed.is_empty();
+        let leaf_lifetime = request.leaf_lifetime_secs.map(unless_zero);
+        let forget_after = request.forget_after_secs.map(unless_zero);
+        let amendment = Amendment::Terms { token: id, leaf_lifetime, forget_after, profiles, added, removed };
+        let command = self.amending(amendment.clone(), &by).await?;
+        let mut effects = match has_removal {
+            true => self.preview_removal(&self.resolved(&amendment, &by)?).await?,
+            false => Effects::default(),
         };
-        let command = command.into();
-        let mut effects =
-            if removed.is_empty() { Effects::default() } else { self.preview_removal(&command).await? };
         let revoked = effects.find(Subject::Holder(HolderKind::Program), Outcome::Revoked);
         let revoked_programs =
             revoked.map(|revoked| v1::Names { count: revoked.count, names: revoked.names.clone() });

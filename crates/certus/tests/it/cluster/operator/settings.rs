@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use crate::acme::service_certs::{agents, listed};
 use crate::support::approvals::{login_url, waiting};
+use crate::support::cluster::Group;
 use crate::support::harness::{Daemon, World, port, until};
 
 /// Runs a cluster whose issuers live for three hours.
@@ -164,4 +165,40 @@ fn an_operator_renews_early_and_keeps_her_grant_after_the_expiry() {
     assert_eq!(asker.ended(), 0);
     assert_eq!(node(&world, "ann")["grant"], "admin");
     assert_lifetime(&node(&world, "ann")["newest"], "90d");
+}
+
+#[test]
+fn changes_at_the_same_time_through_different_managers_all_hold() {
+    let group = Group::of_three();
+    let world = &group.world;
+    let token = world.line("token create --san old.internal --json").ok().json();
+    let token = token["id"].as_str().unwrap();
+    let lines = [
+        "cluster set --recover-within 1h".to_owned(),
+        "cluster set --forget-after 100d".to_owned(),
+        "cluster set --leaf-lifetime 10d".to_owned(),
+        "cluster set --operator-lifetime 20d".to_owned(),
+        format!("token set {token} --san new.internal"),
+        format!("token set {token} --remove-san old.internal"),
+        format!("token set {token} --leaf-lifetime 1d"),
+    ];
+    let managers = group.every_address();
+    std::thread::scope(|scope| {
+        for (line, manager) in lines.iter().zip(managers.iter().cycle()) {
+            scope.spawn(move || world.line(&format!("--manager {manager} {line}")).ok());
+        }
+    });
+    let policy = world.line("cluster set --json").ok().json();
+    let token = &world.line(&format!("token list --prefix {token} --json")).ok().json()["tokens"][0];
+    const DAY: u32 = 86_400;
+    for (actual, expected) in [
+        (&policy["recover_within_secs"], json!(3600)),
+        (&policy["forget_after_secs"], json!(100 * DAY)),
+        (&policy["settings"]["leaf_lifetime_secs"], json!(10 * DAY)),
+        (&policy["settings"]["operator_lifetime_secs"], json!(20 * DAY)),
+        (&token["names"], json!(["new.internal"])),
+        (&token["leaf_lifetime_secs"], json!(DAY)),
+    ] {
+        assert_eq!(*actual, expected, "{policy:#} {token:#}");
+    }
 }

@@ -1,0 +1,54 @@
+//! Commands that change a part of a record.
+//!
+//! Every replica merges the part into the record when it applies the entry. So two changes at the same time both hold,
+//! also if different managers propose them.
+
+use certus_pki::{KeyType, Lifetime, TokenId};
+
+use crate::record::{AdmissionRule, ServiceProfile, TokenName};
+
+/// A change of some fields of a record. A field that is `None` keeps its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Amendment {
+    /// Changes the cluster's policy.
+    Policy {
+        /// See [`Policy::recover_within`](crate::Policy::recover_within).
+        recover_within: Option<Lifetime>,
+        /// See [`Policy::forget_after`](crate::Policy::forget_after).
+        forget_after: Option<Option<Lifetime>>,
+    },
+    /// Changes the cluster's settings.
+    Settings {
+        /// See [`Settings::leaf_lifetime`](crate::Settings::leaf_lifetime).
+        leaf_lifetime: Option<Lifetime>,
+        /// See [`Settings::issuer_lifetime`](crate::Settings::issuer_lifetime).
+        issuer_lifetime: Option<Lifetime>,
+        /// See [`LifeCycleState::operator_lifetime`](crate::LifeCycleState::operator_lifetime).
+        operator_lifetime: Option<Option<Lifetime>>,
+        /// See [`LifeCycleState::key_type`](crate::LifeCycleState::key_type).
+        key_type: Option<KeyType>,
+    },
+    /// Changes the terms and the names of a token of either kind.
+    Terms {
+        /// The token.
+        token: TokenId,
+        /// See [`Terms::leaf_lifetime`](crate::Terms::leaf_lifetime).
+        leaf_lifetime: Option<Option<Lifetime>>,
+        /// See [`Terms::forget_after`](crate::Terms::forget_after).
+        forget_after: Option<Option<Lifetime>>,
+        /// See [`Terms::profiles`](crate::Terms::profiles).
+        profiles: Option<Vec<ServiceProfile>>,
+        /// The names to add.
+        added: Vec<TokenName>,
+        /// The names to remove.
+        removed: Vec<TokenName>,
+    },
+    /// Replaces an admission rule by one that its author has derived from it. The parts of a rule depend on each other,
+    /// so this is refused if the rule was changed or suspended since.
+    Rule {
+        /// The new rule.
+        rule: Box<AdmissionRule>,
+        /// The version that the author has read.
+        version: u64,
+    },
+}
