@@ -82,7 +82,7 @@ pub use read::{
     unmatched_addresses,
 };
 pub use read::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
-pub use read::{bare_id_certs, ends_urls, node_subject, uses};
+pub use read::{bare_id_certs, ends_urls, has_mixed_subjects, node_subject, subject_of, uses};
 pub use record::{
     Absence, AddressClaims, Block, BlockTarget, Cause, Incident, LoginClient, NameSource, Suspendable,
 };

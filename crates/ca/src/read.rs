@@ -74,7 +74,7 @@ pub use population::{
 pub(crate) use population::{accounts, joining_managers};
 pub(crate) use service::{last_of_series, series_key, token_series_key};
 pub(crate) use subjects::accepted_subjects;
-pub use subjects::{bare_id_certs, node_subject};
+pub use subjects::{bare_id_certs, has_mixed_subjects, node_subject, subject_of};
 
 pub use service::{
     ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,

@@ -34,8 +34,10 @@ pub(crate) const META_FORGOTTEN: &[u8] = b"forgotten/";
 pub(crate) const META_LAST_BACKUP: &[u8] = b"last backup";
 /// The webhook for alarms.
 pub(crate) const META_WEBHOOK: &[u8] = b"webhook";
-/// The time since which the subjects of nodes have their role. Without the row they have only the id.
+/// The time since which the subjects of all nodes have their role. Without the row, nodes keep a bare id.
 pub(crate) const META_ROLE_IN_SUBJECT: &[u8] = b"role in subject";
+/// The time at which an admin chose bare ids for all nodes, also for new ones.
+pub(crate) const META_BARE_IDS: &[u8] = b"bare ids";
 /// A company's certificates for the roots.
 pub(crate) const META_ROOT_SIGNATURES: &[u8] = b"root signatures";
 /// Followed by the fingerprint of such a certificate that the company has revoked, by an admin's word.

@@ -722,6 +722,9 @@ pub struct Settings {
     /// True if the common name of a node is `worker/web-1`, false if it is `web-1`. Missing from an older manager.
     #[prost(bool, optional, tag = "5")]
     pub role_in_subject: ::core::option::Option<bool>,
+    /// Without `role_in_subject`: true if only the nodes that have a bare id keep it.
+    #[prost(bool, tag = "6")]
+    pub role_in_new_subjects: bool,
 }
 /// A change of the settings. Missing fields keep their values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

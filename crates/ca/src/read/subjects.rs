@@ -3,17 +3,36 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use certus_pki::{NodeSubject, Sha256, SpiffeId, Subject, UnixTime};
+use certus_pki::{Feature, NodeSubject, Sha256, SpiffeId, Subject, UnixTime};
 
-use super::{IssuerState, IssuerView, all_issuers, cluster, managers};
+use super::{IssuerState, IssuerView, all_issuers, cluster, is_forgotten, latest_cert, managers, uses};
 use crate::limits::{CHUNK, PLAN_TOLERANCE};
 use crate::record::{CertRecord, Since};
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_ROLE_IN_SUBJECT, get, get_required, key, walk};
+use crate::tables::{META_BARE_IDS, META_ROLE_IN_SUBJECT, get, get_required, key, walk};
 
-/// Returns the form of the subject in new certificates of nodes.
+/// Returns the cluster's setting for the subjects of nodes. [`subject_of`] applies it to one node.
 pub fn node_subject(view: &dyn View) -> Result<NodeSubject, StoreError> {
     Ok(bare_ids_end(view)?.map_or(NodeSubject::Id, |_| NodeSubject::RoleAndId))
+}
+
+/// Returns true if the cluster has its bare ids from an earlier version, and no admin has chosen a form since.
+pub fn has_mixed_subjects(view: &dyn View) -> Result<bool, StoreError> {
+    Ok(node_subject(view)? == NodeSubject::Id && view.get(Table::Meta, META_BARE_IDS)?.is_none())
+}
+
+/// Returns the form of the subject in the next certificate of `node`.
+///
+/// A joining node may choose its id, so with mixed subjects a new id gets its role. Programs may match the bare id of an
+/// earlier node, so that node and its replacement keep it. Managers without `granted-names` accept only bare ids.
+pub fn subject_of(view: &dyn View, node: &SpiffeId) -> Result<NodeSubject, StoreError> {
+    if !has_mixed_subjects(view)? || !uses(view, Feature::GrantedNames)? {
+        return node_subject(view);
+    }
+    // Any machine may take the id of a forgotten node.
+    let is_kept =
+        !is_forgotten(view, node)? && latest_cert(view, node)?.is_some_and(|cert| has_bare_id(&cert));
+    Ok(if is_kept { NodeSubject::Id } else { NodeSubject::RoleAndId })
 }
 
 /// Returns the forms that a certificate may have if it is recorded at `at`, the current one first.

@@ -78,8 +78,11 @@ pub fn expiring_root(status: &v1::ClusterStatus) -> Option<Diagnostic> {
 
 /// Returns a diagnostic if other programs can take the id of a node for a user or a host.
 pub fn bare_ids(status: &v1::ClusterStatus) -> Option<(Kind, Diagnostic)> {
-    if !status.settings.as_ref()?.role_in_subject? {
-        let message = "the common name of a node is its id, which other programs take for a user or a host";
+    let settings = status.settings.as_ref()?;
+    if !settings.role_in_subject? {
+        let whose = if settings.role_in_new_subjects { "a node from before the upgrade" } else { "a node" };
+        let message =
+            format!("the common name of {whose} is its id, which other programs take for a user or a host");
         let hint = "let programs that match `CN=web-1` accept `CN=worker/web-1` too, then run `certus cluster set --node-subject role/id`";
         return Some((Kind::SubjectUnsafe, own(Kind::SubjectUnsafe, message).hint(hint)));
     }

@@ -11,7 +11,9 @@ use crate::record::meta::ClusterConstants;
 use crate::record::{IpRange, ServiceToken, Since, Terms, TokenOptions, TokenRecord, Webhook};
 use crate::refusal::Refusal;
 use crate::store::Table;
-use crate::tables::{META_CONSTANTS, META_ROLE_IN_SUBJECT, META_TERMS, META_WEBHOOK, decode, key, walk_meta};
+use crate::tables::{
+    META_BARE_IDS, META_CONSTANTS, META_ROLE_IN_SUBJECT, META_TERMS, META_WEBHOOK, decode, key, walk_meta,
+};
 
 /// Replaces the terms and the names of a token. Without `ranges`, the token keeps its IP ranges.
 pub(super) fn set_terms(
@@ -145,6 +147,12 @@ pub(super) fn set_node_subject(
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
+    if read::uses(change_set.view, Feature::SafeDefaults)? {
+        match has_role {
+            true => change_set.delete(Table::Meta, META_BARE_IDS.to_vec()),
+            false => change_set.put(Table::Meta, META_BARE_IDS.to_vec(), &Since { at: change_set.at }),
+        }
+    }
     if !has_role {
         change_set.delete(Table::Meta, META_ROLE_IN_SUBJECT.to_vec());
     } else if read::node_subject(change_set.view)? == NodeSubject::Id {

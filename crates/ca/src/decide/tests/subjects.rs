@@ -3,9 +3,10 @@
 use certus_pki::{Certificate, Feature, Lifetime, NodeSubject, defaults};
 
 use crate::limits::PLAN_TOLERANCE;
-use crate::tests::{World, key, manager, operator, secret};
+use crate::tests::{World, key, manager, operator, secret, worker};
 use crate::{
     Command, IssueDecision, LifeCycleCommand, Refusal, Target, bare_id_certs, node_subject, plan_join,
+    subject_of,
 };
 
 fn upgraded() -> World {
@@ -22,6 +23,33 @@ fn use_all_features(world: &mut World, members: &[u64]) {
 
 fn add_role(world: &mut World) {
     world.apply(&LifeCycleCommand::SetNodeSubject { has_role: true, by: operator() }.into()).unwrap();
+}
+
+#[test]
+fn only_a_node_that_has_a_bare_id_keeps_it() {
+    let mut world = World::initialised();
+    world.worker(1, "web-1");
+    let forms =
+        |world: &World| ["web-1", "db.internal"].map(|id| subject_of(&world.store, &worker(id)).unwrap());
+    let (bare, with_role) = (NodeSubject::Id, NodeSubject::RoleAndId);
+    assert_eq!(forms(&world), [bare, bare], "an older manager would refuse the other form");
+    use_all_features(&mut world, &[]);
+    assert_eq!(forms(&world), [bare, with_role]);
+
+    world.create(world.token(2)).unwrap();
+    let (request, serial) = (world.request(2, "db.internal", &key()), world.serial());
+    let Ok(IssueDecision::New(plan)) = plan_join(&world.store, world.now, &request).unwrap() else {
+        panic!()
+    };
+    let der = world.issuer.sign_leaf_as(with_role, &plan, serial, &world.issuer_key).unwrap();
+    world.apply(&Command::Admit { request, planned_at: world.now, der }).unwrap();
+    world.replacement(3, "web-1");
+    assert_eq!(forms(&world), [bare, with_role], "a join and a replacement change nothing");
+
+    for (has_role, form) in [(false, bare), (true, with_role), (false, bare)] {
+        world.apply(&LifeCycleCommand::SetNodeSubject { has_role, by: operator() }.into()).unwrap();
+        assert_eq!(forms(&world), [form, form]);
+    }
 }
 
 #[test]

@@ -59,7 +59,11 @@ impl SettingsData {
 const ROLE_AND_ID: &str = "role/id";
 
 fn node_subject(settings: &v1::Settings) -> &'static str {
-    if settings.role_in_subject() { ROLE_AND_ID } else { "id" }
+    match (settings.role_in_subject(), settings.role_in_new_subjects) {
+        (true, _) => ROLE_AND_ID,
+        (false, true) => "mixed",
+        (false, false) => "id",
+    }
 }
 
 /// Formats the settings, as labels and values.
@@ -67,13 +71,17 @@ pub(super) fn settings_text(settings: &v1::Settings) -> [(&'static str, String);
     let [leaf, operator, issuer] =
         [settings.leaf_lifetime_secs, settings.operator_lifetime_secs, settings.issuer_lifetime_secs]
             .map(Lifetime::from_secs);
+    let subject = match settings.role_in_new_subjects {
+        true => format!("{ROLE_AND_ID} for new nodes and operators; those that have a bare id keep it"),
+        false => format!("{} for nodes and operators", node_subject(settings)),
+    };
     [
         (
             "lifetimes",
             format!("{leaf} for nodes and services, {operator} for operators, {issuer} for issuers"),
         ),
         ("key type", format!("{} for issuers and managers", settings.key_type)),
-        ("subject", format!("{} for nodes and operators", node_subject(settings))),
+        ("subject", subject),
     ]
 }
 

@@ -24,8 +24,11 @@ const ALL_PROFILES: &str = "all";
 impl Cluster {
     /// Returns the settings that apply to new certificates.
     pub(super) fn settings(&self, cluster: &ClusterState) -> Result<v1::Settings, Status> {
-        let form =
-            self.context.state.read(|view| certus_ca::node_subject(view)).map_err(|error| refuse(&error))?;
+        let read = self
+            .context
+            .state
+            .read(|view| Ok((certus_ca::node_subject(view)?, certus_ca::has_mixed_subjects(view)?)));
+        let (form, is_mixed) = read.map_err(|error| refuse(&error))?;
         Ok(v1::Settings {
             leaf_lifetime_secs: cluster.settings.leaf_lifetime.secs(),
             issuer_lifetime_secs: cluster.settings.issuer_lifetime.secs(),
@@ -33,6 +36,7 @@ impl Cluster {
             // Spelled as in command-line options.
             key_type: self.key_type(cluster).to_string().to_lowercase().replace('-', ""),
             role_in_subject: Some(form == NodeSubject::RoleAndId),
+            role_in_new_subjects: is_mixed,
         })
     }
 

@@ -234,7 +234,7 @@ async fn certificate(
         }
     };
     let url = state.public_url().map_err(state_error)?;
-    let form = state.read(|view| certus_ca::node_subject(view)).map_err(state_error)?;
+    let form = state.read(|view| certus_ca::subject_of(view, by)).map_err(state_error)?;
     let der = issuing.sign(&plan, form, url).map_err(BackupError::Keys)?;
     let reply = state.propose(&Command::Renew { request, planned_at, der }).await.map_err(state_error)?;
     let Reply::Renewed(issued) = reply else {
