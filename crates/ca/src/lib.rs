@@ -69,6 +69,7 @@ pub use read::{
     roots_changed_since, signing_root, state_hash, successor, token, tokens, tokens_before_revocation,
     untrusted_adopted_issuers, was_ahead_of, webhook,
 };
+pub use read::{Inheritance, inheritance};
 pub use read::{
     ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,
     proven_by, service_account, service_account_by_key, service_accounts, service_cert,

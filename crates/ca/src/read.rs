@@ -13,6 +13,7 @@ mod crl;
 mod dependents;
 mod holder;
 mod incidents;
+mod inheritance;
 mod issuers;
 pub mod journal;
 mod list;
@@ -59,6 +60,7 @@ pub use dependents::{dependents_end, has_lost_right, workload_rules};
 pub use holder::{Successor, successor};
 pub use incidents::has_mixed_suspensions;
 pub(crate) use incidents::{confirmed_incidents, implied_incidents, incidents, open_incidents, suspensions};
+pub use inheritance::{Inheritance, inheritance};
 pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, unrecorded_distrusted};
 pub(crate) use issuers::{
     further_certs, issuer_certs, lost_with_distrusted, lost_without_manager, signed_until,

@@ -302,6 +302,7 @@ impl Cluster {
             uses: 1,
             replace: false,
             subject: None,
+            keeps_grant: false,
         };
         edit(&mut request);
         let reply = self.operator.api.cluster(async |mut c| c.create_token(request).await).await?;

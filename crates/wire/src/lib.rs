@@ -215,7 +215,7 @@ mod tests {
         };
         let shown = format!(
             "{join:?} {:?}",
-            v1::CreateTokenReply { token: "abab".into(), expires_at: 7, has_subject: false }
+            v1::CreateTokenReply { token: "abab".into(), expires_at: 7, ..Default::default() }
         );
         assert!(shown.contains("web-1") && shown.contains('7'), "{shown}");
         assert!(!shown.contains("171") && !shown.contains("ab"), "{shown}");

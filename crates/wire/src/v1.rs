@@ -1426,6 +1426,9 @@ pub struct CreateTokenRequest {
     /// With `replace`: the only subject that may take the id by an admission rule, without the token's secret.
     #[prost(message, optional, tag = "8")]
     pub subject: ::core::option::Option<TokenSubject>,
+    /// With `replace`: true if the grant of the replaced operator takes the place of `grant`.
+    #[prost(bool, tag = "9")]
+    pub keeps_grant: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
@@ -1438,6 +1441,12 @@ pub struct CreateTokenReply {
     /// True if the token has the requested subject. Older managers ignore that field.
     #[prost(bool, tag = "3")]
     pub has_subject: bool,
+    /// The names that the token has taken from the node that it replaces, because the request had none.
+    #[prost(string, repeated, tag = "4")]
+    pub kept_sans: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The grant that it has taken from that node; empty if it has the requested one.
+    #[prost(string, tag = "5")]
+    pub kept_grant: ::prost::alloc::string::String,
 }
 /// `after` is the cursor from the previous page; empty for the first page.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -8,6 +8,7 @@ mod expired_revocations;
 mod features;
 mod hand_over;
 mod hold;
+mod inheritance;
 mod invariants;
 mod join;
 mod journal;

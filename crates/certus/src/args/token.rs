@@ -69,7 +69,7 @@ pub(crate) enum TokenRole {
   certus token create --role worker --uses 50 --lifetime 2h
       for many nodes at once
   certus token create --role worker --id web-1 --replace
-      a re-installed web-1 can join again, with a new key
+      a re-installed web-1 can join again, with a new key and the same names
   certus token create --uses 1000 --lifetime 30d --leaf-lifetime 1d --forget-after 1d
       for machines that exist for hours: they leave the lists by themselves
   certus token create --role manager --id m2 > m2.token
@@ -109,10 +109,11 @@ pub(crate) struct Create {
     /// --until-revoked, 100000]
     #[arg(long, value_name = "N")]
     pub(crate) uses: Option<u32>,
-    /// With --role client: what it may do
-    #[arg(long, value_name = "GRANT", default_value = "read")]
-    pub(crate) grant: GrantWord,
-    /// Let a node join with an id that exists or is blocked; that join revokes the former key, and ends the block
+    /// With --role client: what it may do [default: read; with --replace, the grant of an operator who is not revoked]
+    #[arg(long, value_name = "GRANT")]
+    pub(crate) grant: Option<GrantWord>,
+    /// Let a node join with an id that exists or is blocked; that join revokes the former key, and ends the block. The
+    /// node keeps its names and terms, unless you give others
     #[arg(long, requires = "id")]
     pub(crate) replace: bool,
     /// With --replace: only a node whose JWT has exactly this claim `sub` may take the id, by its rule. No secret is printed

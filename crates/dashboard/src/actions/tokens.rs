@@ -82,6 +82,7 @@ pub(super) async fn create(visit: &Visit) -> Result<Page, Diagnostic> {
         replace: false,
         grant,
         subject: None,
+        keeps_grant: false,
     };
     let reply = visit.managers.create_token(request).await?;
     let text =

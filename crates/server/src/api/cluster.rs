@@ -34,6 +34,7 @@ use super::{caller_of, enforcement, peer_of, programs, refuse, reports, restored
 use crate::approvals;
 use crate::context::ManagerContext;
 use crate::crl::Supply;
+use crate::issuing::tokens;
 use crate::managers::remove::revoke_compromised::Reporter;
 use crate::state::features::use_feature;
 use crate::state::replicated_state::StateError;
@@ -128,7 +129,13 @@ impl v1::cluster_server::Cluster for Cluster {
 
     async fn create_token(&self, request: Request<v1::CreateTokenRequest>) -> Answer<v1::CreateTokenReply> {
         let by = caller_of(&request)?;
-        let (token, create) = self.token(by, request.get_ref())?;
+        let (token, mut create) = self.token(by, request.get_ref())?;
+        // A subject gets its names and its grant from a rule.
+        let kept = match request.get_ref().subject {
+            Some(_) => certus_ca::Inheritance::default(),
+            None => tokens::inherit(&self.context.state, &mut create, request.get_ref().keeps_grant)
+                .map_err(|error| refuse(&error))?,
+        };
         let planned = self.context.state.plan(|view| certus_ca::plan_token(view, &create)).await;
         planned.map_err(|error| self.refused(&error))?;
         let role = create.role;
@@ -140,16 +147,20 @@ impl v1::cluster_server::Cluster for Cluster {
         let subject = request.into_inner().subject;
         let has_subject = subject.is_some();
         let command = match subject {
-            Some(subject) => self.hand_over(create, subject).await?,
-            None => Command::CreateToken(create),
+            Some(subject) => self.hand_over(create.clone(), subject).await?,
+            None => Command::CreateToken(create.clone()),
         };
         let reply = self.propose(&command).await?;
         let Reply::TokenCreated { token: name, expires_at } = reply else { return Err(unexpected_reply()) };
+        let limited = tokens::record_terms(&self.context.state, &create, kept.terms).await;
+        limited.map_err(|error| self.refused(&error))?;
         info!(token = %name, %role, %id, %expires_at, "token created");
         Ok(Response::new(v1::CreateTokenReply {
             token: token.reveal().to_string(),
             expires_at: expires_at.secs(),
             has_subject,
+            kept_sans: kept.sans.iter().map(ToString::to_string).collect(),
+            kept_grant: kept.grant.map(|grant| grant.to_string()).unwrap_or_default(),
         }))
     }
 

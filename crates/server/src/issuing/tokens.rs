@@ -1,11 +1,45 @@
-//! Join tokens that a manager creates itself, for requests that do not come over its API.
+//! Join tokens that replace a node: what they keep of it, and those that a manager creates itself.
 
 use aws_lc_rs::rand::fill;
-use certus_ca::{Command, CreateToken};
+use certus_ca::{Command, CreateToken, Inheritance, LifeCycleCommand, Terms};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Grant, JoinToken, Lifetime, NodeId, Role, SpiffeId, error_code};
+use certus_pki::{Grant, JoinToken, Lifetime, NodeId, Role, SpiffeId, TokenId, error_code};
 
-use crate::state::replicated_state::ReplicatedState;
+use crate::state::replicated_state::{ReplicatedState, StateError};
+
+/// Gives `create` the names of the node that it replaces, unless it has its own, and with `keeps_grant` that node's grant.
+/// Returns what it has taken, and the terms for [`record_terms`].
+pub(crate) fn inherit(
+    state: &ReplicatedState,
+    create: &mut CreateToken,
+    keeps_grant: bool,
+) -> Result<Inheritance, StateError> {
+    let mut kept = state.read(|view| certus_ca::inheritance(view, state.now(), create))?;
+    match create.sans.is_empty() {
+        true => create.sans.clone_from(&kept.sans),
+        false => kept.sans.clear(),
+    }
+    kept.grant = kept.grant.filter(|_| keeps_grant);
+    create.grant = kept.grant.unwrap_or(create.grant);
+    Ok(kept)
+}
+
+/// Records the terms of a new token, whose secret must not be shown if that fails.
+pub(crate) async fn record_terms(
+    state: &ReplicatedState,
+    create: &CreateToken,
+    terms: Terms,
+) -> Result<(), StateError> {
+    if terms == Terms::default() {
+        return Ok(());
+    }
+    let token = TokenId::from(create.secret_hash);
+    let set = LifeCycleCommand::SetTerms { token, terms, names: create.sans.clone(), by: create.by.clone() };
+    let Err(failed) = state.propose(&set.into()).await else { return Ok(()) };
+    // Ignore errors: nobody has the secret, so the token cannot be used.
+    let _ = state.propose(&Command::RevokeToken { token, by: create.by.clone() }).await;
+    Err(failed)
+}
 
 /// Makes a token that admits one node with this id, also if the id exists. A client gets the grant `admin`.
 ///
@@ -24,7 +58,7 @@ pub(crate) async fn replacing_token(
     let root = state.read(|view| certus_ca::signing_root(view)).map_err(|error| error.explain())?;
     let root = root.ok_or_else(|| Diagnostic::new(error_code::NOT_FOUNDED, "no root is trusted here"))?;
     let token = JoinToken::new(secret, &root.key_hash);
-    let create = CreateToken {
+    let mut create = CreateToken {
         secret_hash: token.secret_hash(),
         root: root.key_hash,
         role,
@@ -36,7 +70,9 @@ pub(crate) async fn replacing_token(
         grant: if role == Role::Client { Grant::Admin } else { Grant::None },
         by: own.clone(),
     };
-    let created = state.propose(&Command::CreateToken(create)).await;
+    let kept = inherit(state, &mut create, false).map_err(|error| error.explain())?;
+    let created = state.propose(&Command::CreateToken(create.clone())).await;
     created.map_err(|refused| refused.explain())?;
+    record_terms(state, &create, kept.terms).await.map_err(|refused| refused.explain())?;
     Ok(token)
 }

@@ -134,6 +134,7 @@ impl DevCluster {
             uses: 1,
             replace,
             subject: None,
+            keeps_grant: false,
         };
         let reply = self.managers.create_token(request).await?;
         let text = zeroize::Zeroizing::new(reply.token);

@@ -1,7 +1,7 @@
 //! `certus token create`: creates a token; standard output has nothing else.
 
 use certus_client::view::blocks::target_text;
-use certus_pki::{Diagnostic, JoinToken, Reason, defaults, error_code};
+use certus_pki::{Diagnostic, Grant, JoinToken, Reason, defaults, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 use zeroize::Zeroizing;
@@ -39,7 +39,8 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         TokenRole::Manager => "manager",
         TokenRole::Client => "client",
     };
-    if create.role != TokenRole::Client && create.grant.grant() != certus_pki::Grant::Read {
+    let grant = create.grant.map_or(Grant::Read, |grant| grant.grant());
+    if create.role != TokenRole::Client && grant != Grant::Read {
         let message = format!("--grant is for operators, and this token would admit a {role}");
         return Err(Diagnostic::new(error_code::USAGE, message).hint("add --role client"));
     }
@@ -56,7 +57,8 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         ttl_secs: create.ttl.unwrap_or(defaults::TOKEN_TTL).secs(),
         uses,
         replace: create.replace,
-        grant: if role == "client" { create.grant.grant().to_string() } else { String::new() },
+        grant: if role == "client" { grant.to_string() } else { String::new() },
+        keeps_grant: create.grant.is_none(),
         subject: create
             .issuer
             .clone()
@@ -111,6 +113,12 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         };
         let until = expires.relative_to(format::now());
         context.terminal.info(&format!("token {id} admits {whom}; it expires {until} ({expires})"));
+        if !reply.kept_sans.is_empty() {
+            context.terminal.info(&format!("the {role} keeps its names: {}", reply.kept_sans.join(", ")));
+        }
+        if !reply.kept_grant.is_empty() {
+            context.terminal.info(&format!("the {role} keeps its grant: {}", reply.kept_grant));
+        }
         if create.subject.is_some() {
             context.terminal.info(&format!(
                 "it has no secret: the subject uses it up when a rule admits it as this {role}"
@@ -133,13 +141,10 @@ fn block_note(create: &Create, name: &str, block: &v1::Block) -> String {
             "{name} is blocked as compromised; the next join of this subject ends that. If the thief can have its JWTs, \
              revoke this token now"
         ),
-        (false, true) => format!(
-            "{name} is blocked as compromised; only a join with this token ends that. For a replacement that joins by a rule, \
-             add its --issuer and --subject"
-        ),
-        (false, false) => format!(
-            "{name} is blocked; its next join ends that. If a rule has admitted it, it may now return by that rule, without the token; \
-             to keep it out: certus block add --issuer URL --subject TEXT"
+        (false, _) => format!(
+            "{name} is blocked{}; only a join with this token ends that. For a replacement that joins by a rule, \
+             add its --issuer and --subject",
+            if is_stolen { " as compromised" } else { "" }
         ),
     }
 }

@@ -202,3 +202,30 @@ fn changes_at_the_same_time_through_different_managers_all_hold() {
         assert_eq!(*actual, expected, "{policy:#} {token:#}");
     }
 }
+
+#[test]
+fn a_replacement_keeps_names_terms_and_grant_unless_others_are_given() {
+    let world = World::new();
+    let _manager = world.manager();
+    drop(worker(&world, &["--san", "web.internal", "--leaf-lifetime", "1d"]));
+    for (options, names, lifetime) in [
+        (&[][..], "web.internal", "1d"),
+        (&["--san", "db.internal", "--leaf-lifetime", "2h"], "db.internal", "2h"),
+    ] {
+        std::fs::remove_dir_all(world.path("w1")).unwrap();
+        let _replacement = worker(&world, &[&["--replace"], options].concat());
+        let record = node(&world, "web-1");
+        assert_eq!(record["names"], json!([names]));
+        assert_lifetime(&record["newest"], lifetime);
+    }
+
+    let url = login_url(&world);
+    let logins =
+        [("--grant operate", "operate"), ("--replace", "operate"), ("--replace --grant read", "read")];
+    for (home, (options, grant)) in logins.into_iter().enumerate() {
+        let token = world.line(&format!("token create --role client --id ann {options}")).ok().stdout;
+        world.write_secret("ann.token", &token);
+        world.line(&format!("--home ann{home} login {url} --token-file ann.token")).ok();
+        assert_eq!(world.line("node info client/ann --json").ok().json()["grant"], grant);
+    }
+}
