@@ -3222,6 +3222,12 @@ pub struct AdmissionRule {
     /// The client and scopes that get those.
     #[prost(string, tag = "25")]
     pub needed_because: ::prost::alloc::string::String,
+    /// Grows with each change. In a request to replace a rule: the only version that it may replace; zero for any.
+    #[prost(uint64, tag = "26")]
+    pub version: u64,
+    /// True if `lifetime_secs` is not the default.
+    #[prost(bool, tag = "27")]
+    pub has_own_lifetime: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Claim {

@@ -77,7 +77,7 @@ Examples:
 }
 
 /// `certus admit add`.
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(
     after_help = "All claims must match. A claim that is a list matches if it contains the value. Nested claims are
 written with dots, or as a JSON pointer. Needs the grant admin.
@@ -169,9 +169,13 @@ pub(crate) struct AddRule {
     /// Longest lifetime of a token [default: 25h]
     #[arg(long, value_name = "TIME")]
     pub(crate) max_token_lifetime: Option<Lifetime>,
-    /// Replace the rule with this name. A lower grant holds at once, the other terms from each node's next renewal
+    /// Replace the rule with this name. It keeps the claims, id, names and limits that you do not give. A lower grant holds at
+    /// once, the other terms from each node's next renewal
     #[arg(long)]
     pub(crate) replace: bool,
+    /// With --replace: keep nothing of the former rule
+    #[arg(long, requires = "replace")]
+    pub(crate) reset: bool,
     /// Add the rule without a question, even if it seems to admit everybody
     #[arg(long)]
     pub(crate) force: bool,

@@ -19,10 +19,47 @@ use crate::output::terminal::Exit;
 /// The issuer of rules for pods, in the protocol.
 pub(super) const KUBERNETES: &str = "kubernetes";
 
+/// How often a replacement is derived from a rule that others change at the same time.
+const ATTEMPTS_MAX: usize = 8;
+
 pub(super) async fn run(context: &Context, args: AddRule) -> Result<Exit, Diagnostic> {
-    let AddRule { replace, force, require_review, .. } = args;
-    let rule = rule_of(args)?;
+    let rule = rule_of(args.clone())?;
     let managers = context.managers().await?;
+    for _ in 1..ATTEMPTS_MAX {
+        match set(context, &managers, &args, rule.clone()).await {
+            Err(why) if args.replace && why.code == error_code::ALREADY_EXISTS => {}
+            done => return done,
+        }
+    }
+    set(context, &managers, &args, rule).await.map_err(|why| {
+        match args.replace && why.code == error_code::ALREADY_EXISTS {
+            true => Diagnostic::new(
+                error_code::UNAVAILABLE,
+                "others keep changing this rule, so it was not replaced",
+            )
+            .hint("see `certus admit list`, and repeat the command"),
+            false => why,
+        }
+    })
+}
+
+async fn set(
+    context: &Context,
+    managers: &ManagerClient,
+    args: &AddRule,
+    mut rule: v1::AdmissionRule,
+) -> Result<Exit, Diagnostic> {
+    let AddRule { replace, force, require_review, .. } = *args;
+    let restore = managers.restored().await.ok().and_then(|restored| restored.restore);
+    let held = restore.and_then(|state| state.held_rules).unwrap_or_default().names;
+    let before = if replace { managers.rules().await? } else { managers.rules().await.unwrap_or_default() };
+    // A replacement confirms a suspended or restored rule, so it must not keep what an intruder or a backup has put there.
+    let is_trusted =
+        |former: &&v1::AdmissionRule| former.suspended_at.is_none() && !held.contains(&former.name);
+    let former = before.iter().find(|former| former.name == rule.name && !former.by.is_empty());
+    if let Some(former) = former.filter(|_| replace && !args.reset).filter(is_trusted) {
+        keep_unnamed(&mut rule, former, args);
+    }
     if require_review {
         // A manager without blocks would store the rule, and not enforce it.
         managers.blocks().await?;
@@ -32,7 +69,7 @@ pub(super) async fn run(context: &Context, args: AddRule) -> Result<Exit, Diagno
         || !rule.redirects.is_empty()
         || rule.claims.iter().any(|claim| !claim.alternatives.is_empty())
     {
-        require_options(&managers).await?;
+        require_options(managers).await?;
     }
     let request = v1::SetRuleRequest { rule: Some(rule.clone()), replace, force };
     let doubt = (reach_of(&request, managers.cluster())? == Reach::Unknown).then(|| whom(&rule));
@@ -44,15 +81,12 @@ pub(super) async fn run(context: &Context, args: AddRule) -> Result<Exit, Diagno
         context.terminal.note(doubt);
         confirm(&rule.grant)?;
     }
-    let restore = managers.restored().await.ok().and_then(|restored| restored.restore);
-    let held = restore.and_then(|state| state.held_rules).unwrap_or_default().names;
-    let before = managers.rules().await.unwrap_or_default();
     let rule = managers.set_rule(request).await?;
     if let Some(doubt) = doubt.filter(|_| !asks) {
         context.terminal.note(&doubt);
     }
     note_surprises(context, &rule);
-    super::scopes::note_changes(context, &managers, &before).await;
+    super::scopes::note_changes(context, managers, &before).await;
     if held.contains(&rule.name) && rule.grant == Grant::Admin.to_string() {
         context.terminal.note("this confirms the rule after the restore: each of its admins has the grant admin again at the next login");
     }
@@ -234,4 +268,116 @@ fn for_pods(rule: &mut v1::AdmissionRule, text: &str, services: &[String]) -> Re
     let services = if services.is_empty() { &usual[..] } else { services };
     rule.names.extend(services.iter().map(|service| format!("{service}.{}.svc", account.namespace)));
     Ok(())
+}
+
+/// Gives `rule` the claims, id, names and limits of `former` that `args` do not name. A rule for another issuer or another
+/// kind of node keeps nothing.
+fn keep_unnamed(rule: &mut v1::AdmissionRule, former: &v1::AdmissionRule, args: &AddRule) {
+    let names_role = args.role.is_some() || args.grant.is_some();
+    if rule.issuer != former.issuer
+        || rule.for_people != former.for_people
+        || (names_role && rule.role != former.role)
+    {
+        return;
+    }
+    rule.version = former.version;
+    rule.role.clone_from(&former.role);
+    if rule.claims.is_empty() {
+        rule.claims.clone_from(&former.claims);
+    }
+    if !rule.claims.iter().any(is_review) {
+        rule.claims.extend(former.claims.iter().filter(|claim| is_review(claim)).cloned());
+    }
+    let has_all = |one: &v1::AdmissionRule, other: &v1::AdmissionRule| {
+        other.claims.iter().all(|claim| one.claims.contains(claim))
+    };
+    // The former grant and Services must not pass to parties that the former rule did not admit.
+    let admits_no_others = has_all(rule, former);
+    if args.grant.is_none() && rule.role == "client" {
+        rule.grant = if admits_no_others { former.grant.clone() } else { Grant::Read.to_string() };
+    }
+    if args.id.is_none() && (!args.shared || is_shared(former)) {
+        rule.id.clone_from(&former.id);
+    }
+    let is_service = |name: &&String| rule.issuer == KUBERNETES && name.ends_with(".svc");
+    let (services, sans): (Vec<_>, Vec<_>) = former.names.iter().partition(is_service);
+    let (own_sans, own_services) = rule.names.split_at(args.san.len());
+    let sans = if args.san.is_empty() { sans } else { own_sans.iter().collect() };
+    let services =
+        if args.service.is_empty() && admits_no_others { services } else { own_services.iter().collect() };
+    let mut names = Vec::new();
+    for name in sans.into_iter().chain(services) {
+        if !names.contains(name) {
+            names.push(name.clone());
+        }
+    }
+    rule.names = names;
+    if args.keys.is_none() && args.issuer_roots.is_none() && !args.all_user_names {
+        rule.keys.clone_from(&former.keys);
+        rule.roots.clone_from(&former.roots);
+    }
+    if rule.audience.is_empty() {
+        rule.audience.clone_from(&former.audience);
+    }
+    if args.lifetime.is_none() && former.has_own_lifetime {
+        rule.lifetime_secs = former.lifetime_secs;
+    }
+    if args.max_token_lifetime.is_none() {
+        rule.token_lifetime_max_secs = former.token_lifetime_max_secs;
+    }
+}
+
+fn is_review(claim: &v1::Claim) -> bool {
+    claim.name == REVIEW_CLAIM
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: AddRule,
+    }
+
+    fn parsed(options: &str) -> (v1::AdmissionRule, AddRule) {
+        let line = format!("add rule {options}").replace("ISSUER", "--issuer https://login.example.org");
+        let Line { args } = Line::parse_from(line.split_whitespace());
+        (rule_of(args.clone()).unwrap(), args)
+    }
+
+    #[test]
+    fn a_replacement_keeps_what_it_does_not_name() {
+        const VMS: &str =
+            "ISSUER --claim a=1 --id vm-{sub} --san vm.internal --audience own --max-token-lifetime 1h";
+        const JOBS: &str = "ISSUER --claim a=1 --grant admin";
+        const PODS: &str =
+            "--service-account shop/web --service front --san shop.example.org --require-review";
+        for (former, replacement, expected) in [
+            (VMS, "ISSUER --lifetime 2h", format!("{VMS} --lifetime 2h")),
+            (VMS, "ISSUER --claim a=2 --san db.internal", VMS.replace("a=1", "a=2").replace("vm.", "db.")),
+            (VMS, "ISSUER --grant read", "ISSUER --grant read".to_owned()),
+            (VMS, "--issuer https://other.example.org", "--issuer https://other.example.org".to_owned()),
+            (
+                "ISSUER --claim a=1 --shared --lifetime 2h",
+                "ISSUER",
+                "ISSUER --claim a=1 --shared --lifetime 2h".to_owned(),
+            ),
+            (JOBS, "ISSUER --claim a=1 --claim b=2", format!("{JOBS} --claim b=2")),
+            (JOBS, "ISSUER --claim a=2", "ISSUER --claim a=2 --grant read".to_owned()),
+            (JOBS, "ISSUER --grant operate", JOBS.replace("admin", "operate")),
+            (PODS, "--service-account shop/web", PODS.to_owned()),
+            (PODS, "--service-account shop/web --service back", PODS.replace("front", "back")),
+            (PODS, "--service-account bank/web", PODS.replace("shop/web --service front", "bank/web")),
+        ] {
+            let (former, _) = parsed(former);
+            let former = v1::AdmissionRule { has_own_lifetime: former.lifetime_secs > 0, ..former };
+            let (mut rule, args) = parsed(replacement);
+            keep_unnamed(&mut rule, &former, &args);
+            assert_eq!(rule, parsed(&expected).0, "{replacement}");
+        }
+    }
 }

@@ -55,8 +55,14 @@ impl Cluster {
         }
         use_feature(&context.managers, rule.feature()).await.map_err(|error| refuse(&error))?;
         let name = rule.name.clone();
-        self.propose(&LifeCycleCommand::SetRule { rule, replace: request.replace, by: by.clone() }.into())
-            .await?;
+        let command =
+            match request.rule.map(|rule| rule.version).filter(|version| request.replace && *version > 0) {
+                Some(version) => {
+                    self.amending(certus_ca::Amendment::Rule { rule: Box::new(rule), version }, &by).await?
+                }
+                None => LifeCycleCommand::SetRule { rule, replace: request.replace, by: by.clone() }.into(),
+            };
+        self.propose(&command).await?;
         info!(rule = %name, %by, "an admission rule was set");
         Ok(self.rules().await?.into_iter().find(|rule| rule.name == name.as_str()).unwrap_or_default())
     }
@@ -129,6 +135,8 @@ impl Cluster {
                     .map(ToString::to_string)
                     .unwrap_or_default(),
                 by: record.map(|record| record.by.to_string()).unwrap_or_default(),
+                version: candidate.version.unwrap_or_default(),
+                has_own_lifetime: rule.lifetime.is_some(),
                 set_at: record.map_or(0, |record| record.set_at.secs()),
                 suspended_at: candidate.suspended_at.map(UnixTime::secs),
                 admitted: Some(names(&own, |(id, _)| id.to_string())),

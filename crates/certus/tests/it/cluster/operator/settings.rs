@@ -173,6 +173,9 @@ fn changes_at_the_same_time_through_different_managers_all_hold() {
     let world = &group.world;
     let token = world.line("token create --san old.internal --json").ok().json();
     let token = token["id"].as_str().unwrap();
+    world.write("keys.json", KEYS);
+    let rule = "admit add vms --issuer https://login.example.org --replace";
+    world.line(&format!("{rule} --claim team=a --keys keys.json")).ok();
     let lines = [
         "cluster set --recover-within 1h".to_owned(),
         "cluster set --forget-after 100d".to_owned(),
@@ -181,6 +184,9 @@ fn changes_at_the_same_time_through_different_managers_all_hold() {
         format!("token set {token} --san new.internal"),
         format!("token set {token} --remove-san old.internal"),
         format!("token set {token} --leaf-lifetime 1d"),
+        format!("{rule} --san vm.internal"),
+        format!("{rule} --lifetime 2h"),
+        format!("{rule} --max-token-lifetime 1h"),
     ];
     let managers = group.every_address();
     std::thread::scope(|scope| {
@@ -190,6 +196,7 @@ fn changes_at_the_same_time_through_different_managers_all_hold() {
     });
     let policy = world.line("cluster set --json").ok().json();
     let token = &world.line(&format!("token list --prefix {token} --json")).ok().json()["tokens"][0];
+    let rule = &world.line("admit list --json").ok().json()["rules"][0];
     const DAY: u32 = 86_400;
     for (actual, expected) in [
         (&policy["recover_within_secs"], json!(3600)),
@@ -198,10 +205,17 @@ fn changes_at_the_same_time_through_different_managers_all_hold() {
         (&policy["settings"]["operator_lifetime_secs"], json!(20 * DAY)),
         (&token["names"], json!(["new.internal"])),
         (&token["leaf_lifetime_secs"], json!(DAY)),
+        (&rule["names"], json!(["vm.internal"])),
+        (&rule["lifetime_secs"], json!(7200)),
+        (&rule["max_token_lifetime_secs"], json!(3600)),
     ] {
-        assert_eq!(*actual, expected, "{policy:#} {token:#}");
+        assert_eq!(*actual, expected, "{policy:#} {token:#} {rule:#}");
     }
 }
+
+/// A JWK set with the public key of RFC 7515 A.3.
+const KEYS: &str = r#"{"keys": [{"kty": "EC", "crv": "P-256", "kid": "1",
+    "x": "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU", "y": "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"}]}"#;
 
 #[test]
 fn a_replacement_keeps_names_terms_and_grant_unless_others_are_given() {
