@@ -137,7 +137,7 @@ Examples:
   certus token set 3f09c1a2b4d5 --profile short
       its ACME accounts can order only this profile
   certus token set 3f09c1a2b4d5 --leaf-lifetime default --profile all
-      takes that back",
+      the cluster's lifetime applies, and its accounts can order client certificates too",
     group = ArgGroup::new("change").required(true).multiple(true)
         .args(["san", "remove_san", "leaf_lifetime", "forget_after", "profile"]))]
 pub(crate) struct SetToken {
@@ -163,7 +163,7 @@ pub(crate) struct TokenTerms {
     /// For workers: how long after its expiry each is removed, instead of the cluster's setting
     #[arg(long, value_name = "TIME|default")]
     pub(crate) forget_after: Option<OrDefault>,
-    /// For ACME accounts: the only profiles that they may order; may be repeated
+    /// For ACME accounts: the only profiles that they may order; may be repeated [default for a new token: server, short]
     #[arg(long, value_name = "PROFILE", value_delimiter = ',', value_parser = ["server", "mutual", "short", "all"])]
     pub(crate) profile: Vec<String>,
 }

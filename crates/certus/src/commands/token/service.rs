@@ -18,6 +18,8 @@ use crate::output::terminal::{Exit, count};
 const DIRECTORY_PATH: &str = "/acme/directory";
 /// Stands for the manager in the instructions while its port is closed.
 const UNKNOWN_ORIGIN: &str = "https://MANAGER:7444";
+/// The profiles of a new token. Not `mutual`: programs that trust the root accept such a certificate as a client.
+const DEFAULT_PROFILES: [&str; 2] = ["server", "short"];
 
 #[derive(Serialize)]
 struct Report {
@@ -50,7 +52,10 @@ struct ClientData {
     text: String,
 }
 
-pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(context: &Context, mut create: Create) -> Result<Exit, Diagnostic> {
+    if create.terms.profile.is_empty() {
+        create.terms.profile = DEFAULT_PROFILES.map(str::to_owned).into();
+    }
     let request = request(&create);
     let managers = context.managers().await?;
     // First, so that no error follows the secret, which is shown once.

@@ -243,3 +243,19 @@ fn a_replacement_keeps_names_terms_and_grant_unless_others_are_given() {
         assert_eq!(world.line("node info client/ann --json").ok().json()["grant"], grant);
     }
 }
+
+#[test]
+fn an_acme_token_permits_client_certificates_only_if_it_is_told_to() {
+    let world = World::new();
+    let _manager = world.manager();
+    for (options, expected) in [
+        ("", json!(["server", "short"])),
+        ("--profile mutual", json!(["mutual"])),
+        ("--profile all", json!([])),
+    ] {
+        let created =
+            world.line(&format!("token create --service --san web.internal --json {options}")).ok().json();
+        let listed = world.line(&format!("token list --prefix {} --json", created["id"].as_str().unwrap()));
+        assert_eq!(listed.ok().json()["tokens"][0]["profiles"], expected);
+    }
+}
