@@ -44,17 +44,19 @@ impl IssuerKeeper {
     }
 
     /// Calls `check` until the manager stops: after the pause that it returns, or as soon as the cluster's
-    /// requirements change. `on_failure` gets an error with the number of consecutive failures, and returns
-    /// the pause after it.
+    /// requirements or the result of `is_unusable` change. `on_failure` gets an error with the number of consecutive
+    /// failures, and returns the pause after it.
     pub(super) async fn run<F: Future<Output = Result<Duration, MaintenanceError>>>(
         &self,
         check: impl Fn() -> F,
+        is_unusable: impl Fn() -> bool,
         on_failure: impl Fn(MaintenanceError, u32) -> Duration,
     ) {
         let state = &self.managers.state;
         let mut failures = 0;
         loop {
-            let requirements = Requirements::of(state);
+            let observe = || (Requirements::of(state), is_unusable());
+            let before = observe();
             let checked = check().await;
             let failure = checked.as_ref().err().map(Explain::explain);
             let waits_for_token = self.dir.tokens.note_attempt(self.purpose, failure);
@@ -71,8 +73,7 @@ impl IssuerKeeper {
                     on_failure(error, failures)
                 }
             };
-            let _ =
-                tokio::time::timeout(pause, state.until(|| Requirements::of(state) != requirements)).await;
+            let _ = tokio::time::timeout(pause, state.until(|| observe() != before)).await;
         }
     }
 

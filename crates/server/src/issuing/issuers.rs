@@ -56,7 +56,12 @@ impl Issuers {
             warn!(explanation = %error.explain(), failures, "the next issuer could not be made");
             retry_after(failures, Some(self.current_not_after()), state.now(), 0)
         };
-        self.keeper.run(check, on_failure).await;
+        self.keeper.run(check, || self.is_from_future(state.now()), on_failure).await;
+    }
+
+    /// Returns true if the current issuer is not valid yet: it took over while the clocks were ahead.
+    fn is_from_future(&self, now: UnixTime) -> bool {
+        now < self.issuance.key().issuer.certificate().not_before
     }
 
     /// Waits a moment until this manager signs with an issuer that has the cluster's URL and key type, and
@@ -99,10 +104,9 @@ impl Issuers {
         }
         let (cluster, root) = self.signing_root()?;
         let due = issuer_due(&self.issuance.key().issuer, &cluster);
-        let is_from_future = now < self.issuance.key().issuer.certificate().not_before;
         // It seemed to have expired while the clocks were ahead.
         let has_ended = self.is_active(&self.issuance.key().issuer)? == Some(false);
-        if now < due && !is_from_future && !has_ended && !self.needs_new_settings() {
+        if now < due && !self.is_from_future(now) && !has_ended && !self.needs_new_settings() {
             self.is_held_back.store(false, Ordering::Relaxed);
             return Ok(due);
         }

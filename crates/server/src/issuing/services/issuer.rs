@@ -68,7 +68,7 @@ impl ServiceIssuance {
             }
             RETRY_AFTER
         };
-        self.keeper.run(check, on_failure).await;
+        self.keeper.run(check, || false, on_failure).await;
     }
 
     /// Makes sure that there is an issuer, with the cluster's URL and key type, signed by the root that signs
