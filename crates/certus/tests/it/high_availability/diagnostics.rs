@@ -128,6 +128,7 @@ fn a_refused_worker_reports_it_and_joins_again_with_a_token() {
     let start = ["worker", "start", "--data-dir", "web-1", "--token-file", "again"];
     let worker = group.world.daemon(&start);
     worker.wait_for_log("watching the managers");
+    worker.wait_for_log("the node runs");
     assert_eq!(ready(&dir)["ready"], true, "{}", worker.log());
     until("it is listed as ok", || listed()["state"] == "ok", || format!("{:#}", listed()));
 

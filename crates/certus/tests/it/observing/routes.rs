@@ -50,6 +50,12 @@ impl Pair {
         self
     }
 
+    /// A node does not start with `required_sans` where it verifies no certificate.
+    fn without_mtls(&mut self) {
+        self.listener["tls"]["mtls"] = false.into();
+        self.listener["tls"].as_object_mut().unwrap().remove("required_sans");
+    }
+
     fn id(name: &str) -> String {
         format!("spiffe://prod/worker/{name}")
     }
@@ -94,9 +100,9 @@ const SINGLE: [Change; 19] = [
         pair.not_over("quic").listener["plaintext"] = true.into();
         pair.listener.as_object_mut().unwrap().remove("tls");
     },
-    |pair| pair.listener["tls"]["mtls"] = false.into(),
+    |pair| pair.without_mtls(),
     |pair| {
-        pair.listener["tls"]["mtls"] = false.into();
+        pair.without_mtls();
         (pair.listener["e2e"], pair.listener["allow"]) = ("never".into(), "any".into());
     },
     |pair| {

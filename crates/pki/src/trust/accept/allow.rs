@@ -197,7 +197,11 @@ impl Allow {
 
     /// Returns true if every caller matches, as for a public listener.
     pub fn is_anyone(&self) -> bool {
-        matches!(self, Allow::Anyone) || matches!(self, Allow::Any(ones) if ones.iter().any(Allow::is_anyone))
+        match self {
+            Allow::Any(ones) => ones.iter().any(Allow::is_anyone),
+            Allow::All(ones) => !ones.is_empty() && ones.iter().all(Allow::is_anyone),
+            one => *one == Allow::Anyone,
+        }
     }
 
     /// Returns true if no caller can match.
