@@ -10,6 +10,16 @@ use crate::ledger::{Issued, Record};
 use crate::transaction::Transaction;
 
 impl CaDir {
+    /// Records that a cluster adopts this CA although it cannot sign the cluster's root.
+    ///
+    /// # Errors
+    /// The ledger cannot be written.
+    pub fn record_adoption(&mut self, at: UnixTime) -> Result<(), CaDirError> {
+        let mut transaction = Transaction::default();
+        transaction.record(Record::Adopted { at });
+        self.commit(transaction, at)
+    }
+
     /// Signs the name and key of another root, so that clients that trust only this CA accept the certificates
     /// of the other. The ledger records it. Returns `None` if the path length of this CA has no room for
     /// the other root and its issuers.

@@ -24,6 +24,8 @@ pub struct Inventory {
     revoked: HashMap<(Sha256, Serial), Revoked>,
     /// The keys that the ledger records as compromised.
     pub(crate) compromised: HashSet<Sha256>,
+    /// True if the ledger records an adoption without a cross-certificate.
+    has_adoption: bool,
     pub(crate) lists: HashMap<Sha256, LatestList>,
     /// The highest CRL number of each CA, also in files of other tools.
     list_numbers: HashMap<Sha256, u64>,
@@ -216,6 +218,7 @@ impl Inventory {
                 Record::Revoked(revoked) => {
                     inventory.revoked.insert((revoked.issuer, revoked.serial), revoked);
                 }
+                Record::Adopted { .. } => inventory.has_adoption = true,
                 Record::Compromised { key, .. } => _ = inventory.compromised.insert(key),
                 Record::List { at, issuer, number, next_update } => {
                     inventory.lists.insert(issuer, LatestList { at, number, next_update });
@@ -385,9 +388,9 @@ impl Inventory {
         status.is_dependent() || overdue_at(issued.at, issued.not_after) <= at
     }
 
-    /// Returns true if this CA has cross-signed the root of a cluster.
+    /// Returns true if a cluster has adopted this CA.
     pub fn is_adopted(&self) -> bool {
-        self.authorities.iter().any(|ca| ca.role == Role::Bridge && ca.file.is_empty())
+        self.has_adoption || self.authorities.iter().any(|ca| ca.role == Role::Bridge && ca.file.is_empty())
     }
 
     /// Returns the leaves that expired too long ago to be renewed with the others.

@@ -39,6 +39,11 @@ pub enum Record {
         /// The SHA-256 of the key.
         key: Sha256,
     },
+    /// A cluster has adopted the CA without a cross-certificate.
+    Adopted {
+        /// The time.
+        at: UnixTime,
+    },
     /// A revocation list. Its number is never used again.
     List {
         /// The time of issue.
@@ -160,6 +165,9 @@ impl Record {
             }
             Record::Compromised { at, key } => {
                 let _ = write!(line, "compromised\t{at}\t{key}");
+            }
+            Record::Adopted { at } => {
+                let _ = write!(line, "adopted\t{at}");
             }
             Record::List { at, issuer, number, next_update } => {
                 let _ = write!(line, "crl\t{at}\t{issuer}\t{number}\t{next_update}");
@@ -297,6 +305,7 @@ fn read(columns: &[&str]) -> Option<Record> {
             not_after: parse_time(not_after)?,
         })),
         ["compromised", at, key] => Some(Record::Compromised { at: parse_time(at)?, key: key.parse().ok()? }),
+        ["adopted", at] => Some(Record::Adopted { at: parse_time(at)? }),
         ["crl", at, issuer, number, next_update] => Some(Record::List {
             at: parse_time(at)?,
             issuer: issuer.parse().ok()?,
@@ -419,6 +428,7 @@ mod tests {
             Record::Authority(issued()),
             Record::Leaf(Issued { names: Vec::new(), file: String::new(), key: None, ..issued() }),
             Record::Compromised { at, key: issuer },
+            Record::Adopted { at },
             Record::Revoked(Revoked { at, serial, issuer, reason: Reason::KeyCompromise, not_after: at }),
             Record::List { at, issuer, number: 3, next_update: at },
             Record::Rotation { at, phase: Phase::Activated },

@@ -205,12 +205,17 @@ impl CaDir {
 
     /// Returns the lifetime with which a certificate was requested. If the certificate expires with its CA, its
     /// lifetime was capped, and the default applies if that is longer.
-    fn lifetime_of(&self, inventory: &Inventory, old: &Issued) -> Lifetime {
+    pub fn lifetime_of(&self, inventory: &Inventory, old: &Issued) -> Lifetime {
         let actual =
             Lifetime::from_secs(u32::try_from(old.not_after.secs_since(old.at).max(1)).unwrap_or(u32::MAX));
         let recorded = inventory.authorities.iter().any(|ca| ca.not_after == old.not_after);
         let ends_with_ca = recorded || self.root().is_ok_and(|root| root.not_after == old.not_after);
         if ends_with_ca { actual.max(self.layout().leaf_lifetime()) } else { actual }
+    }
+
+    /// Returns the certificate of a record, while its file still has it.
+    pub fn certificate_of(&self, issued: &Issued) -> Option<Certificate> {
+        self.first_in(&issued.file).filter(|found| found.serial == issued.serial)
     }
 
     /// Returns the path of a file as the ledger records it.

@@ -247,8 +247,15 @@ pub(crate) fn parse(argv: impl IntoIterator<Item = OsString>) -> Result<Cli, Par
         tree.build();
         parsing::uris::check_places(&tree, matches).map_err(ParseExit::Invalid)?;
     }
+    let prefers_files = matches.as_ref().map_or(Ok(false), parsing::authority::prefers_files);
+    let prefers_files = prefers_files.map_err(ParseExit::Invalid)?;
     let error = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => return Ok(cli),
+        Ok(mut cli) => {
+            if prefers_files {
+                cli.global.manager.clear();
+            }
+            return Ok(cli);
+        }
         Err(error) => error,
     };
     if error.kind() == ErrorKind::ArgumentConflict

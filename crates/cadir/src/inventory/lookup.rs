@@ -40,8 +40,10 @@ impl Inventory {
                 .into());
         }
         if found.is_empty() {
-            found =
-                those(&|issued| issued.names.iter().any(|name| name.strip_prefix("email:") == Some(object)));
+            let is_object = |name: &String| {
+                name.split_once(':').is_some_and(|(_, value)| value.eq_ignore_ascii_case(object))
+            };
+            found = those(&|issued| issued.names.iter().any(is_object));
         }
         if found.is_empty() {
             let decimal = Serial::from_decimal(object);

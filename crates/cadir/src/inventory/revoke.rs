@@ -88,8 +88,7 @@ impl CaDir {
 
     /// Returns the key of a certificate: from its record, or else from its file while that has it.
     fn key_of(&self, issued: &Issued) -> Option<Sha256> {
-        let in_file = || self.first_in(&issued.file).filter(|found| found.serial == issued.serial);
-        issued.key.or_else(|| Some(in_file()?.key_hash()))
+        issued.key.or_else(|| Some(self.certificate_of(issued)?.key_hash()))
     }
 }
 

@@ -245,8 +245,14 @@ fn revoked_error(inventory: &Inventory, issued: &Issued, now: UnixTime) -> Diagn
     let diagnostic = CaDirError::AlreadyRevoked { serial: issued.serial, at }.explain();
     let role = issued.role;
     let name = in_shell(&issued.name);
+    // The ledger has an absolute path for a file outside the directory.
+    let outside = Some(std::path::Path::new(&issued.file))
+        .filter(|file| file.is_absolute())
+        .and_then(|file| file.parent());
+    let output =
+        outside.map(|dir| format!(" --output-dir {}", in_shell(&dir.to_string_lossy()))).unwrap_or_default();
     diagnostic.hint(format!(
-        "run `certus cert issue --role {role} {name} --force` to issue another with the same names"
+        "run `certus cert issue --role {role} {name}{output} --force` to issue another with the same names"
     ))
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod absent;
 pub(crate) mod alias;
+pub(super) mod authority;
 pub(crate) mod guess;
 pub(crate) mod lenient;
 pub(super) mod roles;

@@ -1,6 +1,6 @@
 //! `certus ca sign-intermediate`: signs the CA of another tool.
 
-use certus_cadir::{Access, Existing, NewIntermediate};
+use certus_cadir::{Access, CaDir, Existing, NewIntermediate, Role};
 use certus_pki::{Diagnostic, Explain, NameConstraints, Subject, error_code};
 use serde::Serialize;
 
@@ -46,10 +46,14 @@ pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exi
             .hint("choose another name with --cn NAME or --subject SUBJECT"));
     }
     output_file::check_signed(&sign.out, &dir, &sign.ca_args)?;
-    // Constraints only limit the requester, so its own apply unless the operator sets others.
+    // Unless the operator sets constraints, those of the CA's former certificate apply, or else those of the request.
     let given = NameConstraints { permitted: sign.permit.clone(), excluded: sign.exclude.clone() };
-    let is_open = given.is_empty();
-    let constraints = certus_pki::Request::constraints_in(&der).filter(|_| is_open).unwrap_or(given);
+    let former = former_constraints(&dir, &subject)?;
+    if given.is_empty() && former.is_some() {
+        context.terminal.note("the name constraints of this CA's former certificate are kept; --permit and --exclude replace them");
+    }
+    let kept = former.or_else(|| certus_pki::Request::constraints_in(&der));
+    let constraints = kept.filter(|_| given.is_empty()).unwrap_or(given);
     let to_stdout = crate::input::is_stdio(&sign.out);
     // The issuers below a cluster's root already name it by this identifier.
     let key_id = certus_pki::Request::key_id_in(&der)
@@ -77,4 +81,17 @@ pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exi
         None => context.terminal.report(&report, || created_text(&report.made)),
     }
     Ok(Exit::Done)
+}
+
+/// Returns the name constraints of the last intermediate with this common name, if its file still has it.
+fn former_constraints(dir: &CaDir, subject: &Subject) -> Result<Option<NameConstraints>, Diagnostic> {
+    let (inventory, name) = (dir.inventory().map_err(|error| error.explain())?, subject.first_common_name());
+    let former = inventory
+        .leaves
+        .iter()
+        .rfind(|issued| issued.role == Role::Issuer && Some(&issued.name) == name.as_ref());
+    let former = former.and_then(|former| dir.certificate_of(former));
+    Ok(former
+        .and_then(|former| NameConstraints::of(&former).ok())
+        .filter(|constraints| !constraints.is_empty()))
 }

@@ -2,9 +2,11 @@
 
 mod pkcs12;
 
-use certus_cadir::{Existing, Layout, LeafKey, NewLeaf, Output, Role};
+use certus_cadir::{CaDir, CaDirError, Existing, Layout, LeafKey, NewLeaf, Output, Role};
 use certus_client::home;
-use certus_pki::{Csr, Diagnostic, Explain, KeyType, Names, PrivateKey, Subject, Usage, error_code};
+use certus_pki::{
+    Certificate, Csr, Diagnostic, Explain, KeyType, Names, PrivateKey, Subject, Usage, error_code,
+};
 use serde::Serialize;
 
 use self::pkcs12::Pkcs12;
@@ -65,6 +67,8 @@ pub(crate) async fn run(context: &Context, issue: Issue) -> Result<Exit, Diagnos
     }
     if issue.force {
         ca_dir::keep_former_names(context, &dir, &mut leaf, issue.names.is_empty())?;
+        keep_former_limits(&dir, signing.certificate(), &issue, &mut leaf)
+            .map_err(|error| error.explain())?;
     }
     let existing = if issue.force { Existing::Replace } else { Existing::Refuse };
     let made =
@@ -76,6 +80,28 @@ pub(crate) async fn run(context: &Context, issue: Issue) -> Result<Exit, Diagnos
     let report = Report { made: made.iter().map(|leaf| created_leaf(leaf, &dir, &named)).collect() };
     context.terminal.report(&report, || created_text(&report.made));
     Ok(Exit::Done)
+}
+
+/// Gives `leaf` the shorter lifetime, the key type and the CRL URLs of the certificate that it replaces, unless `issue` has its own.
+fn keep_former_limits(
+    dir: &CaDir,
+    issuer: &Certificate,
+    issue: &Issue,
+    leaf: &mut NewLeaf,
+) -> Result<(), CaDirError> {
+    let Some(former) = dir.replaced_by(leaf)?.filter(|former| former.role == leaf.role) else {
+        return Ok(());
+    };
+    if issue.lifetime.given().is_none() {
+        leaf.lifetime = leaf.lifetime.min(dir.lifetime_of(&dir.inventory()?, &former));
+    }
+    let Some(former) = dir.certificate_of(&former) else { return Ok(()) };
+    leaf.key = LeafKey::New(issue.key_type.unwrap_or(former.public_key.key_type()));
+    // The CRL of another issuer would not have the new certificate.
+    if issue.crl_url.is_empty() && former.verify_signed_by(issuer) {
+        leaf.crl_urls = former.details().map(|details| details.crl_urls).unwrap_or_default();
+    }
+    Ok(())
 }
 
 /// Makes the key here, and sends only a request for it (I12).

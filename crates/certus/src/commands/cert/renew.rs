@@ -108,6 +108,7 @@ pub(crate) async fn run(context: &Context, renew: Renew) -> Result<Exit, Diagnos
             made.extend(renew_part(context, &mut dir, &renew, part, signing, now)?);
         }
     }
+    dir.inventory().iter().for_each(|inventory| ca_dir::note_adopted(context, inventory));
     let lists = renew.revoke.then(|| publish(context, &mut dir, &renew, Some(&secrets), now));
     Ok(report(context, &renew, &parts, made, lists, now))
 }

@@ -76,6 +76,7 @@ pub(crate) async fn run(context: &Context, sign: Sign) -> Result<Exit, Diagnosti
     let existing = if sign.force { Existing::Replace } else { Existing::Refuse };
     let made =
         dir.issue(&signing, vec![leaf], existing, now, &mut serials()).map_err(|error| error.explain())?;
+    dir.inventory().iter().for_each(|inventory| ca_dir::note_adopted(context, inventory));
     note_limits(context, &made);
     made.iter().for_each(|leaf| note_other_key(context, &sign.out, &leaf.certificate));
     let pem = to_stdout.then(|| made.iter().map(|leaf| leaf.chain.as_str()).collect::<String>());
@@ -88,8 +89,30 @@ pub(crate) async fn run(context: &Context, sign: Sign) -> Result<Exit, Diagnosti
     Ok(Exit::Done)
 }
 
-/// Returns the subject of a request, unless its common name would pass for a user or a host that is not among `names`.
+/// Returns the subject of a request, without the parts that would give its holder another name than `names`.
 fn granted_subject(
+    context: &Context,
+    sign: &Sign,
+    requested: Subject,
+    names: &Names,
+) -> Result<Subject, Diagnostic> {
+    let granted = granted_common_name(context, sign, requested.clone(), names)?;
+    let has_no_grant = names.iter().next().is_none() && sign.allow_name.is_empty();
+    if granted != requested || has_no_grant || !usage(sign.role).client {
+        return Ok(granted);
+    }
+    // Servers take other attributes for a group or a user too: Kubernetes `O`, LDAP `UID`.
+    let name = requested.first_common_name().or_else(|| names.iter().next().map(AltName::value));
+    let plain = name.and_then(|name| Subject::common_name(&name).ok()).unwrap_or_else(Subject::empty);
+    if requested.is_empty() || plain.to_string() == requested.to_string() {
+        return Ok(requested);
+    }
+    context.terminal.note(&format!("the requested subject {requested} is left out, because programs take its parts for a group or a user; to grant it, use --subject"));
+    Ok(plain)
+}
+
+/// Returns the subject of a request, unless its common name would pass for a user or a host that is not among `names`.
+fn granted_common_name(
     context: &Context,
     sign: &Sign,
     requested: Subject,

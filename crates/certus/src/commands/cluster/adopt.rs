@@ -220,7 +220,9 @@ fn cross_sign(
                 Diagnostic::new(error_code::USAGE, message).hint("choose another `object` in the URI")
             );
         }
-        let Some(signing) = &signing else { return Ok(None) };
+        let Some(signing) = &signing else {
+            return dir.lock().record_adoption(now).map(|()| None).map_err(|error| error.explain());
+        };
         let cross = dir.lock().cross_sign(signing, root, now, serials()());
         let cross = cross.map_err(|error| error.explain())?;
         *is_cross_signed.lock() = cross.is_some();

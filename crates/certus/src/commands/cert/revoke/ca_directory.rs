@@ -78,6 +78,13 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
         revoked_at: now.to_string(),
     };
     let steps = steps(&dir, revoke, if certs.is_empty() { &named } else { certs }, now);
+    let mut left = inventory.statuses(now);
+    left.retain(|(other, _)| {
+        other.name == report.name
+            && now <= other.not_after
+            && inventory.revocation(other).is_none()
+            && !certs.contains(other)
+    });
     context.terminal.report(&report, || {
         let mut text = format!(
             "revoked   {}   {}   {}",
@@ -91,6 +98,17 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
         let others = names(certs.iter().map(|cert| &cert.name[..]).filter(|name| *name != report.name));
         if !others.is_empty() {
             text += &format!("\nalso      {others}");
+        }
+        if !left.is_empty() {
+            let command = format!(
+                "certus cert revoke {} --ca {}",
+                certus_pki::diagnostic::in_shell(&report.name),
+                in_shell(&ca_dir::given_dir(&revoke.ca_args))
+            );
+            text += &format!(
+                "\nvalid     {} with this name, in other files and for other keys; to revoke all: {command}",
+                count(left.len() as u64, "certificate")
+            );
         }
         text + &format!("\nnext      {}", steps.join("\n          "))
     });
