@@ -35,7 +35,7 @@ pub use decide::{Decision, Write, apply, apply_from, decide, names_of_token};
 pub use life_cycle::{
     Acceptance, Circumstances, Effect, Effects, Notice, OLDER_RELOADS_WITHIN, Outcome, Outstanding, Presence,
     RenewReason, Standing, Standings, Step, Subject, Usage, checklist, dependents_to_renew, finish_waits_for,
-    next_steps, outstanding, preview, standing,
+    next_steps, outstanding, preview, standing, steps_after_renewal,
 };
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use matching::{
@@ -45,7 +45,7 @@ pub use matching::{
 };
 pub use plan::{
     ServiceDecision, check_chain, distrust_unknown, open_service_account, plan_by_rule, plan_join,
-    plan_renew, plan_service, plan_token, service_lifetime, unconfirmed,
+    plan_renew, plan_service, plan_token, plan_withdrawal, service_lifetime, unconfirmed,
 };
 pub use read::company::{
     Company, CompanyState, NameLimits, company, current_roots, is_loopback,
@@ -73,8 +73,8 @@ pub use read::{Inheritance, inheritance};
 pub use read::{
     ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,
     proven_by, service_account, service_account_by_key, service_accounts, service_cert,
-    service_cert_of_order, service_certs, service_certs_called, service_issuer, service_issuers,
-    service_successor, service_token, service_tokens, token_names, token_options,
+    service_cert_of_order, service_certs, service_certs_called, service_certs_with_address, service_issuer,
+    service_issuers, service_successor, service_token, service_tokens, token_names, token_options,
 };
 pub use read::{
     addresses, begins_withdrawals, block, blocks, blocks_on, claims_with_address, clients_with_address,

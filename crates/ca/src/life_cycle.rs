@@ -26,4 +26,4 @@ pub use finishing::{OLDER_RELOADS_WITHIN, Usage, finish_waits_for};
 pub use outstanding::{Outstanding, outstanding};
 pub use report::{Effect, Effects, Outcome, Subject};
 pub use standing::{Acceptance, Notice, RenewReason, Standing, Standings, dependents_to_renew, standing};
-pub use steps::{Presence, next_steps};
+pub use steps::{Presence, next_steps, steps_after_renewal};

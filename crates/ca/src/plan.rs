@@ -9,6 +9,7 @@ mod grants;
 mod programs;
 mod restored;
 mod service;
+mod withdrawal;
 
 use certus_pki::{CertId, Grant, LeafPlan, NodeId, PublicKey, Role, San, SpiffeId, TokenId, UnixTime};
 
@@ -20,7 +21,7 @@ use crate::refusal::{Refusal, RenewalDenied, RuleRefusal, ServiceRefusal};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, get_required, key};
 
-pub(crate) use blocks::ends_block;
+pub(crate) use blocks::{TokenUsers, ends_block};
 
 pub use by_rule::plan_by_rule;
 pub(crate) use by_rule::{ByRule, Former, NewByRule, by_rule};
@@ -30,6 +31,7 @@ pub(crate) use restored::{VerifiedUnrecorded, check_approved, recordable, unreco
 pub use restored::{check_chain, distrust_unknown, unconfirmed};
 pub(crate) use service::{Counted, PlannedService, charge, existing_account, open_account, service};
 pub use service::{ServiceDecision, open_service_account, plan_service, service_lifetime};
+pub use withdrawal::plan_withdrawal;
 
 /// Plans the certificate of a joining node at `at`.
 ///
@@ -74,7 +76,7 @@ pub fn plan_join(
 /// Plans the certificate of a renewing node at `at`.
 ///
 /// A node renews with its newest certificate, or with the one with which it requested the newest, so that a
-/// lost response does not lock it out. An older certificate is refused: its key then exists in a second
+/// lost response does not lock it out. That ends when the node has stored the newest. An older certificate is refused: its key then exists in a second
 /// place. The certificate used becomes the previous one of the new certificate. If both holders of a copied
 /// key renew, one of them is therefore refused at its next renewal and is noticed.
 ///

@@ -48,8 +48,10 @@ pub use checklist::ends_urls;
 pub(crate) use checklist::open_tasks;
 pub(crate) use clock::{earliest_record_of, is_from_future};
 pub use clock::{had_expired, was_ahead_of};
-pub(crate) use credential::terms_and_names;
 pub use credential::{AnyToken, Permit, grant_to_admit, handed_over_to, open_tokens, permits, terms};
+pub(crate) use credential::{
+    covers, has_removed_name, is_planned, replacements_of, terms_and_names, tokens_on_disk,
+};
 pub(crate) use credential::{grant_of, origin, suspended_accounts, suspended_since};
 pub use crl::{ListingCa, active_issuers, issuer_chain, listing_cas};
 pub(crate) use crl::{
@@ -59,7 +61,9 @@ pub(crate) use dependents::{active_parent, dependent_ids, dependents, workload_p
 pub use dependents::{dependents_end, has_lost_right, workload_rules};
 pub use holder::{Successor, successor};
 pub use incidents::has_mixed_suspensions;
-pub(crate) use incidents::{confirmed_incidents, implied_incidents, incidents, open_incidents, suspensions};
+pub(crate) use incidents::{
+    confirmed_incidents, implied_incidents, incidents, is_stolen_account, open_incidents, suspensions,
+};
 pub use inheritance::{Inheritance, inheritance};
 pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, unrecorded_distrusted};
 pub(crate) use issuers::{
@@ -81,8 +85,8 @@ pub use subjects::{bare_id_certs, has_mixed_subjects, node_subject, subject_of};
 pub use service::{
     ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,
     proven_by, service_account, service_account_by_key, service_accounts, service_cert,
-    service_cert_of_order, service_certs, service_certs_called, service_issuer, service_issuers,
-    service_successor, service_token, service_tokens, token_names, token_options,
+    service_cert_of_order, service_certs, service_certs_called, service_certs_with_address, service_issuer,
+    service_issuers, service_successor, service_token, service_tokens, token_names, token_options,
 };
 
 use std::ops::Bound;

@@ -494,7 +494,7 @@ fn explain_renewal(new: Diagnostic, node: &SpiffeId, why: &RenewalDenied) -> Dia
         RenewalDenied::CertExpired { not_after } => new.fact("expired", not_after).hint(command),
         RenewalDenied::CertOfOtherNode => new.compared(node, "a certificate of another node"),
         RenewalDenied::OutdatedCert { newest_at } => new
-            .compared("its newest certificate or the previous one", "an older one")
+            .compared("its newest certificate", "an older one")
             .fact("newest issued", newest_at)
             .hint(format!(
                 "another process renews as {0}: its data directory or machine was copied, or restored from a \

@@ -10,7 +10,7 @@ pub fn readmission_hint(node: &SpiffeId) -> String {
         Role::Worker => {
             format!(
                 "certus token create --id {id} --replace, then start this node again with --token-file FILE. \
-                 It keeps only the names that the token has by --san. With --oidc, only start it again: it needs no token, but `certus block list` must not have it"
+                 With --oidc, only start it again: it needs no token, but `certus block list` must not have it"
             )
         }
         Role::Manager => format!(

@@ -165,7 +165,7 @@ async fn presence(context: &ManagerContext, leads_since: UnixTime) -> Result<Pre
 fn log(step: &Command) {
     match step {
         Command::Direct { node, .. } => {
-            info!(%node, "a node renews elsewhere: the manager that signed its certificate is gone")
+            info!(%node, "a node renews: the manager that signed its certificate is gone, or a name was removed")
         }
         Command::FinishRootRotation { signing, .. } => {
             info!(root = %signing.short(), "the rotation of the root is finished")

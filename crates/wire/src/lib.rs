@@ -143,6 +143,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/ListCerts",
     "/certus.v1.Cluster/GetCert",
     "/certus.v1.Cluster/Revoke",
+    "/certus.v1.Cluster/RevokeFormer",
     "/certus.v1.Cluster/Enforcement",
     "/certus.v1.Cluster/Rotate",
     "/certus.v1.Cluster/RotateRoot",

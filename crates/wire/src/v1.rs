@@ -1915,6 +1915,8 @@ pub struct RevokeRequest {
     #[prost(uint32, tag = "2")]
     pub reason: u32,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokeFormerRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RevokeReply {
     #[prost(message, optional, tag = "1")]
@@ -1936,6 +1938,9 @@ pub struct RevokeReply {
     /// The effects of the command, and the remaining steps.
     #[prost(message, repeated, tag = "7")]
     pub effects: ::prost::alloc::vec::Vec<Effect>,
+    /// True if the node is an operator whose compromise was reported, which withdraws what the thief has made.
+    #[prost(bool, tag = "8")]
+    pub is_reported: bool,
 }
 /// One outcome of an event for all subjects of one kind.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4319,6 +4324,13 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::RevokeReply> {
             self.0.unary("/certus.v1.Cluster/Revoke", request.into_request())
         }
+        /// Revokes an operator's own former certificates. The call must be authenticated with the newest. It needs no grant.
+        pub fn revoke_former(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RevokeFormerRequest>,
+        ) -> rpc::Reply<'_, super::RevokeReply> {
+            self.0.unary("/certus.v1.Cluster/RevokeFormer", request.into_request())
+        }
         /// Waits until every connected node has reported that it enforces a revision, or until the time limit.
         pub fn enforcement(
             &mut self,
@@ -4636,6 +4648,11 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::RevokeRequest>,
         ) -> Result<tonic::Response<super::RevokeReply>, tonic::Status>;
+        /// Revokes an operator's own former certificates. The call must be authenticated with the newest. It needs no grant.
+        async fn revoke_former(
+            &self,
+            request: tonic::Request<super::RevokeFormerRequest>,
+        ) -> Result<tonic::Response<super::RevokeReply>, tonic::Status>;
         /// Waits until every connected node has reported that it enforces a revision, or until the time limit.
         async fn enforcement(
             &self,
@@ -4881,6 +4898,12 @@ pub mod cluster_server {
                 }
                 "/certus.v1.Cluster/Revoke" => {
                     call.unary(service, |service, request| service.revoke(request))
+                }
+                "/certus.v1.Cluster/RevokeFormer" => {
+                    call.unary(
+                        service,
+                        |service, request| service.revoke_former(request),
+                    )
                 }
                 "/certus.v1.Cluster/Enforcement" => {
                     call.unary(service, |service, request| service.enforcement(request))

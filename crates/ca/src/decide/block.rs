@@ -72,6 +72,9 @@ pub(super) fn set(
         }
     };
     let certs = enforce(change_set, &block)?;
+    if let BlockTarget::Id(id) = target {
+        withdraw::join_tokens(change_set, read::node(view, id)?.as_slice(), reason)?;
+    }
     if matches!(target, BlockTarget::Address(_)) {
         user_names::keep_scopes(change_set)?;
         user_names::expect_upn(change_set, required)?;
@@ -79,12 +82,20 @@ pub(super) fn set(
     Ok(certs)
 }
 
-/// Writes a block. Revokes the nodes that it covers, and closes the tokens that would end it.
+/// Writes a block. Revokes the nodes and certificates that it covers, and closes the tokens that would end it.
 pub(super) fn enforce(change_set: &mut ChangeSet<'_>, block: &Block) -> Result<Vec<CertId>, Abort> {
     if let BlockTarget::Id(id) = &block.target {
         withdraw::tokens(change_set, |token| names(token, id))?;
     }
-    let certs = withdraw::blocked(change_set, block)?;
+    let mut certs = withdraw::blocked(change_set, block)?;
+    if let BlockTarget::Address(address) = &block.target
+        && change_set.has_safe_defaults()?
+    {
+        for cert in read::service_certs_with_address(change_set.view, address, change_set.at)? {
+            certs.push(cert.cert);
+            withdraw::service_cert(change_set, cert, block.reason);
+        }
+    }
     log_out(change_set, read::logins_without_address(change_set.view, block, change_set.at)?)?;
     Ok(certs)
 }

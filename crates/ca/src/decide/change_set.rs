@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::ops::Bound;
 
 use certus_pki::{
-    CertId, Change, Delta, Epoch, ErrorCode, Reason, Revocation, Role, SpiffeId, TokenId, UnixTime,
+    CertId, Change, Delta, Epoch, ErrorCode, Feature, Reason, Revocation, Role, SpiffeId, TokenId, UnixTime,
 };
 
 use super::Write;
@@ -232,6 +232,11 @@ impl<'a> ChangeSet<'a> {
     /// before it (I2).
     pub(crate) fn has_life_cycle(&self) -> bool {
         self.cluster.life_cycle.is_some()
+    }
+
+    /// Returns true if the cluster uses the feature `safe-defaults`. Earlier log entries replay without it (I2).
+    pub(crate) fn has_safe_defaults(&self) -> Result<bool, StoreError> {
+        read::uses(self.view, Feature::SafeDefaults)
     }
 
     /// Changes the state of the feature `life-cycle`, if it is in use.

@@ -7,7 +7,7 @@ use super::{ChangeSet, block};
 use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, Credential};
-use crate::record::{Event, Incident, LifeCycleEvent, NodeState, Suspendable, Suspension};
+use crate::record::{AccountId, Event, Incident, LifeCycleEvent, NodeState, Suspendable, Suspension};
 use crate::refusal::Refusal;
 use crate::store::Table;
 use crate::tables::key;
@@ -21,6 +21,12 @@ pub(super) fn open(change_set: &mut ChangeSet<'_>, node: &SpiffeId) -> Result<()
 /// Makes the theft of a manager before the restore at `at` the incident of this command. That manager may be on no record.
 pub(super) fn open_for_restore(change_set: &mut ChangeSet<'_>, at: UnixTime) -> Result<(), Abort> {
     open_named(change_set, "lost-manager".to_owned(), Some(at))
+}
+
+/// Makes the theft of an ACME client the incident of this command. A repeated report continues its incident.
+pub(super) fn open_for_account(change_set: &mut ChangeSet<'_>, account: &AccountId) -> Result<(), Abort> {
+    let suspended_since = read::suspended_since(change_set.view, account)?;
+    open_named(change_set, format!("{}{account}", Incident::OF_ACCOUNT), suspended_since)
 }
 
 /// Opens an incident, or continues one with this name from `continues_since` or later.
@@ -124,9 +130,10 @@ impl Confirmation {
             true => Some(read::confirmed_incidents(change_set.view, kind, names, since)??),
             false => None,
         };
-        // The time of another intrusion would confirm all that this intruder has made.
-        let mut named = incidents.iter().flatten().filter(|_| !names.is_empty());
-        if let Some(earlier) = named.find(|incident| incident.at < since) {
+        // A time after the report would confirm all that the intruder has made.
+        let is_checked = !names.is_empty() || change_set.has_safe_defaults()?;
+        let mut checked = incidents.iter().flatten().filter(|_| is_checked);
+        if let Some(earlier) = checked.find(|incident| incident.at < since) {
             let allowed = format!("at most {}, when {earlier} was reported", earlier.at);
             return Err(Refusal::out_of_bounds("time of the intrusion", allowed, since).into());
         }

@@ -13,7 +13,7 @@ mod selected;
 mod terms;
 
 use certus_pki::{
-    Certificate, Feature, Grant, Reason, Serial, Sha256, SpiffeId, TokenId, UnixTime, error_code,
+    CertId, Certificate, Feature, Grant, Reason, Serial, Sha256, SpiffeId, TokenId, UnixTime, error_code,
 };
 
 use super::incident::Confirmation;
@@ -21,7 +21,7 @@ use super::{ChangeSet, block, checklist, restore, root_rotation, service, token,
 use crate::command::{CreateToken, LifeCycleCommand, Reply};
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, Holder, IssuerState, IssuerView};
-use crate::record::{BlockTarget, Event, LifeCycleEvent, NodeState, Origin, Since, Suspendable};
+use crate::record::{BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, Origin, Since, Suspendable};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_LAST_BACKUP, key};
@@ -40,6 +40,9 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::Readmit(create) => return readmit(change_set, create),
         LifeCycleCommand::HandOver { create, subject } => {
             return token::hand_over(change_set, create, subject);
+        }
+        LifeCycleCommand::ConfirmRenewal { node, cert, .. } => {
+            return confirm_renewal(change_set, node, cert, by);
         }
         LifeCycleCommand::RetireIssuer { issuer, .. } => retire_issuer(change_set, issuer)?,
         LifeCycleCommand::DisownIssuer { issuer, .. } => disown_issuer(change_set, issuer, by)?,
@@ -205,6 +208,7 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::ConfirmIncidents { kind, incidents, unchanged_since, .. } => {
             LifeCycleEvent::IncidentsConfirmed { kind, incidents, unchanged_since }
         }
+        Command::ConfirmRenewal { cert, .. } => return Ok(Event::Renewed { from: cert, cert: None }),
         Command::Forget { node, .. } => LifeCycleEvent::Forgotten { node },
         Command::SetTerms { token, terms, names, .. } => LifeCycleEvent::TermsChanged { token, terms, names },
         Command::SetTermsAndRanges { token, terms, names, ranges, .. } => {
@@ -312,6 +316,21 @@ fn readmit(change_set: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Reply
         change_set.put(Table::Meta, key::origin(&approval), &origin);
     }
     Ok(reply)
+}
+
+/// Ends the right of a worker's previous certificate to renew. The renewal has the audit record.
+fn confirm_renewal(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    cert: &CertId,
+    by: &SpiffeId,
+) -> Result<Reply, Abort> {
+    change_set.require_manager(by)?;
+    // The worker may have renewed again.
+    if let Some(record) = read::node(change_set.view, node)?.filter(|record| record.newest == *cert) {
+        change_set.put(Table::Nodes, key::node(node), &NodeRecord { previous: None, ..record });
+    }
+    Ok(Reply::Done { revision: change_set.next_epoch().revision })
 }
 
 fn retire_issuer(change_set: &mut ChangeSet<'_>, key_hash: &Sha256) -> Result<(), Abort> {

@@ -84,6 +84,12 @@ pub(super) fn set_grant(
     }
     change_set.put(Table::Nodes, key::node(node), &NodeRecord { grant, ..record });
     super::withdraw::tokens_above(change_set, node, grant)?;
+    // She could log in with such a token, and have the former grant again.
+    if grant < record.grant && change_set.has_safe_defaults()? {
+        let gives_more =
+            |token: &_| matches!(token, crate::AnyToken::Node(own) if own.names(node) && own.grant > grant);
+        super::withdraw::tokens(change_set, gives_more)?;
+    }
     change_set.audit(Some(by.clone()), Event::GrantChanged { node: node.clone(), grant }, None);
     Ok(Reply::PolicyChanged)
 }

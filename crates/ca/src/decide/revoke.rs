@@ -69,7 +69,11 @@ fn block_inactive(
 ) -> Result<Reply, Abort> {
     // A restore may have lost the end of that block, and the certificates since.
     let has_unrecorded = !read::journal::receipts(change_set.view, Some(node), change_set.at)?.is_empty();
-    if let Some(known) = block::final_for(change_set, node)?.filter(|_| !has_unrecorded)
+    // A planned removal has left the token open.
+    let has_token =
+        !withdraw::exposed_tokens(change_set, read::node(change_set.view, node)?.as_slice(), reason)?
+            .is_empty();
+    if let Some(known) = block::final_for(change_set, node)?.filter(|_| !has_unrecorded && !has_token)
         && !block::adds_compromise(change_set, &known, reason)?
     {
         return Err(Refusal::AlreadyRevoked {
@@ -89,6 +93,7 @@ fn block_inactive(
     Ok(Reply::Revoked { node: node.clone(), certs, revision: change_set.next_epoch().revision })
 }
 
+/// Revokes one certificate. [`crate::plan_withdrawal`] chooses its node instead where that is needed.
 fn revoke_cert(
     change_set: &mut ChangeSet<'_>,
     cert: &CertId,

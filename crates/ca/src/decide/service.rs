@@ -5,6 +5,7 @@
 mod issue;
 mod proofs;
 pub(super) mod series;
+pub(super) mod theft;
 pub(super) mod workloads;
 
 use certus_pki::defaults::{TOKEN_TTL_MAX, TOKEN_USES_MAX};
@@ -294,7 +295,9 @@ fn create_account(
         read::service_token(change_set.view, token)?.ok_or(Refusal::UnknownToken { token: *token })?;
     match &record {
         record if record.revoked_at.is_some() => return Err(closed("it was revoked").into()),
-        record if change_set.at >= record.expires_at => return Err(closed("it has expired").into()),
+        record if change_set.at >= record.expires_at => {
+            return Err(closed("it has expired, or was closed").into());
+        }
         record if record.used >= record.uses => return Err(closed("it was already used").into()),
         _ => {}
     }
@@ -404,7 +407,15 @@ pub(super) fn revoke(
 ) -> Result<Option<Reply>, Abort> {
     let is_meant = |receipt: &crate::Receipt| receipt.cert == *cert && !receipt.origin.is_own();
     if let Some(record) = read::service_cert(change_set.view, cert)? {
-        revoke_record(change_set, record, reason)?;
+        let is_theft = reason == Reason::KeyCompromise && change_set.has_safe_defaults()?;
+        // The account may still be open although this certificate was revoked for another reason.
+        let has_account = matches!(record.holder, crate::ServiceHolder::Account { .. });
+        if record.revoked.is_none() || !(is_theft && has_account) {
+            revoke_record(change_set, record.clone(), reason)?;
+        }
+        if is_theft {
+            theft::stolen_accounts(change_set, &[record])?;
+        }
     } else if withdraw::unrecorded(change_set, None, reason, is_meant)?.is_empty() {
         return Ok(None);
     }

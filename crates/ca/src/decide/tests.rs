@@ -28,6 +28,7 @@ mod rules;
 mod service;
 mod shared;
 mod subjects;
+mod whole_withdrawals;
 mod withdrawals;
 
 use certus_pki::{

@@ -2,6 +2,7 @@
 //!
 //! Every event is made of these steps, so each kind of holder and credential is handled in one place.
 
+mod exposed_tokens;
 mod issuers;
 
 use certus_pki::alt_name::is_for;
@@ -9,6 +10,7 @@ use certus_pki::{
     CertId, Change, Directive, Feature, Grant, Reason, Revocation, Role, San, Sha256, SpiffeId,
 };
 
+pub(super) use self::exposed_tokens::{account_token, exposed_tokens, join_tokens};
 pub(super) use self::issuers::{issuer, issuers, recover_issuer_certs, remember_issuer_cert};
 use super::{ChangeSet, withdrawal_rows};
 use crate::plan::Abort;
@@ -29,13 +31,14 @@ pub(super) fn node(
     nodes(change_set, std::slice::from_ref(record), reason)
 }
 
-/// Revokes nodes, and blocks them. A person loses her other ids too.
+/// Revokes nodes, blocks them, and closes their join tokens. A person loses her other ids too.
 pub(super) fn nodes(
     change_set: &mut ChangeSet<'_>,
     records: &[NodeRecord],
     reason: Reason,
 ) -> Result<Vec<CertId>, Abort> {
     let mut certs = revoke_nodes(change_set, records, reason)?;
+    join_tokens(change_set, records, reason)?;
     for record in records {
         // This is how timers clear away pods that have ended. A StatefulSet uses the id again.
         let has_ended = reason == Reason::CessationOfOperation

@@ -63,6 +63,7 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     100 = SetTimeBack { from, by };
     101 = EndStep { name, skip, by };
     102 = DoubtRoot { by };
+    120 = ConfirmRenewal { node, cert, by };
 });
 
 /// The tags of [`LifeCycleCommand::SetTimeBack`] in a command.

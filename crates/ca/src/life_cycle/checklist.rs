@@ -92,7 +92,7 @@ pub fn checklist(
     list.add_revocation(false)?;
     // A confirmed rule would serve the intruder's nodes too.
     list.add_tasks(|task| *task == Task::Review);
-    list.add_confirmations(outstanding);
+    list.add_confirmations(outstanding)?;
     // Programs get their roots after a rotation that cannot wait.
     let is_undone = list.add_returned_root()?;
     if let Some(theft) = read::theft_below_former_root(view, now)?.filter(|_| !is_undone) {
@@ -226,7 +226,19 @@ impl List<'_> {
         Ok(())
     }
 
-    fn add_confirmations(&mut self, outstanding: &Outstanding) {
+    fn add_confirmations(&mut self, outstanding: &Outstanding) -> Result<(), StoreError> {
+        let (mut stolen, mut accounts) = (Vec::new(), Vec::new());
+        for account in &outstanding.suspended_accounts {
+            if read::is_stolen_account(self.view, *account)? { &mut stolen } else { &mut accounts }
+                .push(*account);
+        }
+        if let Some(first) = stolen.first() {
+            let text = format!(
+                "end the accounts of stolen ACME clients ({}). If only a certificate's key has leaked, let the account order again instead: certus acme confirm ID",
+                named(&stolen)
+            );
+            self.add("confirm-stolen-acme", text, &[&format!("certus cert revoke --account {first}")]);
+        }
         let kinds = [
             (
                 "admit",
@@ -242,13 +254,7 @@ impl List<'_> {
                 "list",
                 "certus workload forbid NAME --on PATTERN",
             ),
-            (
-                "acme",
-                "ACME accounts",
-                named(&outstanding.suspended_accounts),
-                "accounts",
-                "certus cert revoke --account ID",
-            ),
+            ("acme", "ACME accounts", named(&accounts), "accounts", "certus cert revoke --account ID"),
         ];
         for (command, noun, names, list, remove) in kinds.into_iter().filter(|kind| !kind.2.is_empty()) {
             let text = format!(
@@ -260,6 +266,7 @@ impl List<'_> {
             ];
             self.add(&format!("confirm-{command}"), text, &[&commands[0], &commands[1]]);
         }
+        Ok(())
     }
 
     fn add_services(&mut self, outstanding: &Outstanding) {

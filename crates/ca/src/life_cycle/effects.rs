@@ -373,10 +373,6 @@ impl Comparison<'_> {
             if !self.other_incidents(kind, credential, &name, suspects)?
                 && let Some(outcome) = self.outcome_of(credential, created_at, is_suspect, suspects)?
             {
-                if outcome == Outcome::Confirmed && suspects.confirmed.as_ref().is_some_and(|one| one.is_late)
-                {
-                    self.report.add(kind.1, Outcome::Changed, &name, created_at);
-                }
                 self.report.add(kind.1, outcome, name, created_at);
             }
         }

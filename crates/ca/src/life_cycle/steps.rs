@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use certus_pki::{Directive, Feature, Reason, SpiffeId, UnixTime};
+use certus_pki::{CertId, Certificate, Directive, Feature, Reason, SpiffeId, UnixTime};
 
 use super::finishing::{Usage, finish_waits_for, new_followers};
 use super::standing::{Notice, Standings};
@@ -13,7 +13,7 @@ use crate::limits::{FORGETS_AFTER_LEADING, STEPS_AT_ONCE};
 use crate::read::{self, Holder, HolderKind, IssuerState};
 use crate::record::{ClusterState, NodeState};
 use crate::store::{StoreError, View};
-use crate::tables::{META_ADMITTED_UNTIL, META_REVOKED_POD, key, walk_meta};
+use crate::tables::{META_ADMITTED_UNTIL, META_REVOKED_POD, META_TERMS, key, walk_meta};
 
 /// The leader's knowledge that is not replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,18 +71,73 @@ pub fn next_steps(view: &dyn View, presence: &Presence, now: UnixTime) -> Result
         let outdated = read::outdated_tokens(view, now)?.into_iter();
         steps.extend(outdated.map(|token| Command::RevokeToken { token, by: by() }));
     }
-    if issuers.iter().any(|issuer| issuer.state != IssuerState::Signing && issuer.not_after >= now) {
-        let standings = Standings::read(view, now)?;
-        for node in presence.connected.difference(&presence.directed) {
-            let Some(holder) = read::node_holder(view, node)? else { continue };
-            let standing = standings.of(&holder)?;
-            if standing.notice == Notice::Directive && standing.renew_now.is_some() {
-                steps.push(Command::Direct { node: node.clone(), directive: Directive::RenewNow, by: by() });
-            }
-        }
+    let has_ended_issuer =
+        issuers.iter().any(|issuer| issuer.state != IssuerState::Signing && issuer.not_after >= now);
+    for node in nodes_to_renew(view, presence, has_ended_issuer, now)? {
+        steps.push(Command::Direct { node, directive: Directive::RenewNow, by: by() });
     }
     steps.extend(forget(view, &cluster, presence, now)?);
     steps.truncate(STEPS_AT_ONCE);
+    Ok(steps)
+}
+
+/// Returns the connected nodes whose issuer has ended, or whose token has lost one of their names.
+fn nodes_to_renew(
+    view: &dyn View,
+    presence: &Presence,
+    has_ended_issuer: bool,
+    now: UnixTime,
+) -> Result<Vec<SpiffeId>, StoreError> {
+    let mut has_terms = false;
+    walk_meta(view, META_TERMS, &[], |_| {
+        has_terms = true;
+        Ok(false)
+    })?;
+    let standings = has_ended_issuer.then(|| Standings::read(view, now)).transpose()?;
+    let mut due = Vec::new();
+    for node in presence.connected.difference(&presence.directed).filter(|_| has_ended_issuer || has_terms) {
+        let Some(holder) = read::node_holder(view, node)? else { continue };
+        let standing = standings.as_ref().map(|standings| standings.of(&holder)).transpose()?;
+        let has_removed_name = matches!(&holder, Holder::Node(HolderKind::Worker, record)
+            if record.state == NodeState::Active && read::has_removed_name(view, record)?);
+        if has_removed_name
+            || standing.is_some_and(|own| own.notice == Notice::Directive && own.renew_now.is_some())
+        {
+            due.push(node.clone());
+        }
+    }
+    Ok(due)
+}
+
+/// Returns the commands that are due when `worker` has stored its newest certificate `cert`. They revoke its former
+/// certificates that have a removed name, and end the right of the previous one to renew.
+///
+/// The renewal itself cannot do that: its response may be lost, and the worker then has only the previous certificate.
+pub fn steps_after_renewal(
+    view: &dyn View,
+    worker: &SpiffeId,
+    cert: &CertId,
+    manager: &SpiffeId,
+    now: UnixTime,
+) -> Result<Vec<Command>, StoreError> {
+    let record = read::node(view, worker)?.filter(|record| record.state == NodeState::Active);
+    let Some(record) = record.filter(|record| record.newest == *cert && record.previous.is_some()) else {
+        return Ok(Vec::new());
+    };
+    let mut steps = Vec::new();
+    for former in read::live_certs(view, worker, now)?.into_iter().filter(|former| former.cert != *cert) {
+        if !Certificate::from_der(&former.der).is_ok_and(|leaf| read::covers(&record.sans, &leaf.sans)) {
+            let target = Target::Cert(former.cert);
+            steps.push(Command::Revoke { target, reason: Reason::PrivilegeWithdrawn, by: manager.clone() });
+        }
+    }
+    // A node by a rule needs a JWT to renew, and with that it could as well join.
+    if read::uses(view, Feature::SafeDefaults)? && read::admission(view, worker)?.is_none() {
+        steps.push(
+            LifeCycleCommand::ConfirmRenewal { node: worker.clone(), cert: *cert, by: manager.clone() }
+                .into(),
+        );
+    }
     Ok(steps)
 }
 

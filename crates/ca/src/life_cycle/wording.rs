@@ -165,7 +165,7 @@ fn describe_verifier(outcome: Outcome) -> Description {
         Outcome::LosesWorker => (
             "get no further lists or roots from a revoked worker, so they accept certificates that are revoked later",
             Some(
-                "stop the programs of a revoked worker, or let it join again: certus token create --id ID --replace --san NAME",
+                "stop the programs of a revoked worker, or let it join again: certus token create --id ID --replace",
             ),
         ),
         Outcome::ReplacesRoot => ("trust the stolen root until they get the new one", Some(NEW_ROOT_FILE)),
@@ -298,12 +298,6 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
         (Subject::Setting, _) => {
             ("the intruder may have changed them", Some("check the settings: certus cluster set"))
         }
-        (Subject::Account | Subject::Rule | Subject::AdmissionRule, Outcome::Changed) => (
-            "may be the intruder's: the time is after the report of the incident",
-            Some(
-                "end at once each of these that you do not know: certus admit remove NAME --revoke, certus workload forbid NAME, certus cert revoke --account ID",
-            ),
-        ),
         (_, Outcome::Changed) => (
             "the intruder may have changed their names or terms, which apply at each renewal",
             Some("check these tokens (certus token list), and correct them: certus token set ID"),
@@ -322,7 +316,7 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
         (_, Outcome::Suspended) => (
             "suspended: they get no certificates",
             Some(
-                "check the accounts (certus acme accounts), then: certus acme confirm --unchanged-since TIME, or certus cert revoke --account ID",
+                "check the accounts (certus acme accounts). End one whose machine was stolen: certus cert revoke --account ID. Let the others order again: certus acme confirm --unchanged-since TIME, or certus acme confirm ID",
             ),
         ),
         (_, Outcome::Confirmed) => ("get certificates again", None),

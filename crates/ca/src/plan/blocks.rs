@@ -1,6 +1,6 @@
 //! Refuses blocked parties, unless an operator has consented with a token that replaces their id.
 
-use certus_pki::{Role, SpiffeId, UnixTime};
+use certus_pki::{Feature, Role, SpiffeId, UnixTime};
 
 use super::Abort;
 
@@ -15,8 +15,29 @@ pub(super) struct Consent<'a> {
     pub(super) at: UnixTime,
     /// The origin of the joining node.
     pub(super) admission: &'a Admission,
-    /// False to decide as versions without the feature `hand-over` do: any subject may use a token.
-    pub(super) checks_subject: bool,
+    pub(super) users: TokenUsers,
+}
+
+/// The subjects that may use a token by a rule. Only the replay of earlier log entries permits more than `Named` (I2).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TokenUsers {
+    /// The subject that the token names. A token without one admits only the holder of its secret.
+    Named,
+    /// Before the feature `safe-defaults`: also the subject that had the id last.
+    Former,
+    /// Before the feature `hand-over`.
+    Any,
+}
+
+impl TokenUsers {
+    /// Returns the rule for the next log entry.
+    pub(crate) fn in_log(view: &dyn View) -> Result<TokenUsers, StoreError> {
+        Ok(match (read::uses(view, Feature::HandOver)?, read::uses(view, Feature::SafeDefaults)?) {
+            (true, true) => TokenUsers::Named,
+            (true, false) => TokenUsers::Former,
+            (false, _) => TokenUsers::Any,
+        })
+    }
 }
 
 impl Consent<'_> {
@@ -36,7 +57,7 @@ impl Consent<'_> {
 
     /// Returns a token that replaces `node`.
     pub(super) fn to_replace(self, node: &SpiffeId) -> Result<Option<TokenRecord>, StoreError> {
-        self.find(node, self.checks_subject)
+        self.find(node, self.users != TokenUsers::Any)
     }
 
     fn find(self, node: &SpiffeId, must_end_block: bool) -> Result<Option<TokenRecord>, StoreError> {
@@ -46,7 +67,7 @@ impl Consent<'_> {
                 && token.names(node)
                 && read::permits(self.view, open.credential(), self.at)? == Permit::Open
                 && (!must_end_block || ends_block(self.view, token, node)?)
-                && (!self.checks_subject || self.is_for_subject(token, node)?)
+                && (self.users == TokenUsers::Any || self.is_for_subject(token, node)?)
             {
                 return Ok(Some(token.clone()));
             }
@@ -54,12 +75,14 @@ impl Consent<'_> {
         Ok(None)
     }
 
-    /// A token is for the subject that it names, or else for the one that had the id last, unless a thief may have its JWTs.
     fn is_for_subject(self, token: &TokenRecord, node: &SpiffeId) -> Result<bool, StoreError> {
         if let Some(named) = read::handed_over_to(self.view, &token.token)? {
             return Ok(named == self.admission.subject);
         }
-        if read::has_lost_id(self.view, node, &self.admission.subject)? || read::is_stolen(self.view, node)? {
+        if self.users == TokenUsers::Named
+            || read::has_lost_id(self.view, node, &self.admission.subject)?
+            || read::is_stolen(self.view, node)?
+        {
             return Ok(false);
         }
         match read::last_admission(self.view, node)? {

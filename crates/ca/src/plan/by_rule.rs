@@ -2,7 +2,7 @@
 
 use certus_pki::{CertId, Feature, Grant, LeafPlan, Role, SpiffeId, UnixTime, defaults};
 
-use super::blocks::Consent;
+use super::blocks::{Consent, TokenUsers};
 use super::{
     Abort, Renewal, check_key_not_revoked, initialised_cluster, renew_with_proof, separate_refusal,
     window_is_over,
@@ -55,8 +55,8 @@ pub fn plan_by_rule(
     at: UnixTime,
     request: &RuleRequest,
 ) -> Result<Result<IssueDecision, Refusal>, StoreError> {
-    let planned =
-        initialised_cluster(view).and_then(|cluster| by_rule(view, &cluster, at, at, request, true));
+    let planned = initialised_cluster(view)
+        .and_then(|cluster| by_rule(view, &cluster, at, at, request, TokenUsers::Named));
     separate_refusal(planned.map(|planned| match planned {
         ByRule::New(new) => IssueDecision::New(new.plan),
         ByRule::Existing(record) => IssueDecision::Existing { der: record.der },
@@ -64,15 +64,13 @@ pub fn plan_by_rule(
 }
 
 /// Decides on a request at `at`; its certificate is planned for `planned_at`.
-///
-/// A manager always sets `checks_subject` for what it proposes. The log sets it only with the feature `hand-over` (I2).
 pub(crate) fn by_rule(
     view: &dyn View,
     cluster: &ClusterState,
     at: UnixTime,
     planned_at: UnixTime,
     request: &RuleRequest,
-    checks_subject: bool,
+    users: TokenUsers,
 ) -> Result<ByRule, Abort> {
     let at = at.max(cluster.last_at);
     let RuleRequest { node, subject, .. } = request;
@@ -117,7 +115,7 @@ pub(crate) fn by_rule(
         }
     }
     check_key_not_revoked(view, node, &request.public_key)?;
-    let consent = Consent { view, at, admission: &admission, checks_subject };
+    let consent = Consent { view, at, admission: &admission, users };
     let ends = consent.to_end(read::blocks_on(view, node, Some((subject, is_login)))?)?;
     // Only a certificate tells a blocked machine from the others with its subject (I10).
     if is_shared
@@ -129,7 +127,7 @@ pub(crate) fn by_rule(
     let has_blocks = read::uses(view, Feature::Withdrawals)?;
     // `strict-blocks` comes into use with the blocks, and writes a row for each of these ids.
     if !has_blocks
-        && checks_subject
+        && users != TokenUsers::Any
         && holder.is_none()
         && read::last_cert_of(view, node)?.is_some()
         && read::replaced_after_theft(view)?.contains(&(node.clone(), subject.clone()))

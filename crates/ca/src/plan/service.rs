@@ -103,6 +103,7 @@ pub(crate) fn service(
             Counted::Worker(programs::charge_worker(view, node, at)?)
         }
         ServiceHolder::Manual { operator, .. } => {
+            check_addresses(view, &request.holder)?;
             let subject = subject(cluster, request)?;
             let limits = read::company::name_limits(view, at)?;
             limits.check_subject(&subject, &request.names, request.profile != ServiceProfile::Client)?;
@@ -142,6 +143,18 @@ pub(crate) fn service(
         plan: CertPlan::new(subject(cluster, request)?, names, usage, validity),
         counted,
     })
+}
+
+/// Refuses a certificate for a blocked e-mail address (I10).
+fn check_addresses(view: &dyn View, holder: &ServiceHolder) -> Result<(), Abort> {
+    for address in holder.addresses() {
+        if let Some(block) = read::block(view, &crate::BlockTarget::Address(address))?
+            && read::uses(view, certus_pki::Feature::SafeDefaults)?
+        {
+            return Err(block.refusal().into());
+        }
+    }
+    Ok(())
 }
 
 /// Returns the e-mail addresses of a request, if the company's CA permits them.

@@ -1,14 +1,16 @@
 //! Credentials, and what each of them gives now. A right is checked when it is used.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use certus_pki::{Grant, Role, SpiffeId, TokenId, UnixTime};
+use certus_pki::alt_name::is_for;
+use certus_pki::{Grant, Reason, Role, San, SpiffeId, TokenId, UnixTime};
 
 use super::{cluster, is_forgotten, node, service_account, service_token, token};
 use crate::limits::CHUNK;
 use crate::record::{
-    AccountId, ClusterState, Credential, NodeState, Origin, RuleRecord, ServiceAccount, ServiceToken, Since,
-    Terms, TokenRecord, TokenSubject, WorkloadRule,
+    AccountId, ClusterState, Credential, Event, NodeRecord, NodeState, Origin, RuleRecord, ServiceAccount,
+    ServiceToken, Since, Terms, TokenRecord, TokenSubject, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -99,6 +101,60 @@ pub(crate) fn origin(view: &dyn View, token: &TokenId) -> Result<Option<Origin>,
 /// Returns the subject that a join token hands its id over to.
 pub fn handed_over_to(view: &dyn View, token: &TokenId) -> Result<Option<TokenSubject>, StoreError> {
     get(view, Table::Meta, &key::hand_over(token))
+}
+
+/// Returns true if `reason` says that the holder has ended by plan, so that its token is not in other hands.
+pub(crate) fn is_planned(reason: Reason) -> bool {
+    matches!(reason, Reason::CessationOfOperation | Reason::Superseded)
+}
+
+/// Returns true if the token of `node` no longer gives one of its names, so that a renewal drops that name.
+pub(crate) fn has_removed_name(view: &dyn View, node: &NodeRecord) -> Result<bool, StoreError> {
+    let (_, given) = terms_and_names(view, node.admitted_by, &node.sans)?;
+    Ok(!covers(&given, &node.sans))
+}
+
+/// Returns the tokens that replace a node which `token` has admitted: the open ones, and those by which active nodes have
+/// joined. They have taken their names from `token`.
+pub(crate) fn replacements_of(
+    view: &dyn View,
+    token: &TokenId,
+    now: UnixTime,
+) -> Result<Vec<TokenRecord>, StoreError> {
+    let mut admitted = BTreeSet::new();
+    super::each_change(view, |record| match record.event {
+        Event::Joined { node, token: own, .. } if own == *token => drop(admitted.insert(node)),
+        _ => {}
+    })?;
+    let mut ids: BTreeSet<TokenId> = open_tokens(view, now)?.iter().map(AnyToken::id).collect();
+    for identity in &admitted {
+        ids.extend(node(view, identity)?.and_then(|record| record.admitted_by));
+    }
+    let mut found = Vec::new();
+    for id in ids.iter().filter(|id| *id != token) {
+        found.extend(
+            super::token(view, id)?.filter(|own| own.replace && admitted.iter().any(|node| own.names(node))),
+        );
+    }
+    Ok(found)
+}
+
+/// Returns the join tokens that `record`'s machine may have: the one that admitted it, and after a replacement the earlier ones.
+pub(crate) fn tokens_on_disk(view: &dyn View, record: &NodeRecord) -> Result<Vec<TokenId>, StoreError> {
+    let mut all = Vec::from_iter(record.admitted_by);
+    if record.admitted_by.map(|id| token(view, &id)).transpose()?.flatten().is_some_and(|token| token.replace)
+    {
+        super::each_change(view, |change| match change.event {
+            Event::Joined { node, token, .. } if node == record.identity => all.push(token),
+            _ => {}
+        })?;
+    }
+    Ok(all)
+}
+
+/// Returns true if a certificate with the names `given` is valid for all of `names`.
+pub(crate) fn covers(given: &[San], names: &[San]) -> bool {
+    names.iter().all(|name| given.contains(name) || is_for(given, name))
 }
 
 /// Returns the grant that is needed to admit a node of this role.

@@ -8,7 +8,7 @@ use super::{
     Credential, admission_rules, each_change, suspended_accounts, suspended_since, uses, workload_rules,
 };
 use super::{Permit, permits};
-use crate::record::{AdmissionRule, Event, Incident, LifeCycleEvent, Suspendable, Suspension};
+use crate::record::{AccountId, AdmissionRule, Event, Incident, LifeCycleEvent, Suspendable, Suspension};
 use crate::refusal::RuleRefusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_INCIDENT, decode, key, walk_meta};
@@ -37,6 +37,12 @@ pub(crate) fn suspensions(view: &dyn View, credential: Credential) -> Result<Vec
 pub(crate) fn open_incidents(view: &dyn View, credential: Credential) -> Result<Vec<u64>, StoreError> {
     let open = suspensions(view, credential)?.into_iter().filter(|one| one.confirmed.is_none());
     Ok(open.map(|one| one.incident).collect())
+}
+
+/// Returns true if the theft of its client suspends an account. Only a confirmation that names the account ends that.
+pub(crate) fn is_stolen_account(view: &dyn View, account: AccountId) -> Result<bool, StoreError> {
+    let open = open_incidents(view, Credential::Account(account))?;
+    Ok(incidents(view)?.iter().any(|one| one.is_of_account() && open.contains(&one.number)))
 }
 
 /// Returns the suspended credentials of one kind, each with the start of its suspension.
@@ -76,7 +82,8 @@ pub(crate) fn confirmed_incidents(
     names: &[String],
     since: UnixTime,
 ) -> Result<Result<Vec<Incident>, RuleRefusal>, StoreError> {
-    let all = incidents(view)?;
+    let mut all = incidents(view)?;
+    all.retain(|one| !one.is_of_account());
     let mut numbers = BTreeSet::new();
     for (credential, _) in suspended(view, kind)? {
         numbers.extend(open_incidents(view, credential)?);

@@ -232,6 +232,18 @@ pub fn service_certs_called(
     Ok(all)
 }
 
+/// Returns the valid certificates that have this e-mail address, in any case, as a SAN or as their common name.
+pub fn service_certs_with_address(
+    view: &dyn View,
+    address: &str,
+    now: UnixTime,
+) -> Result<Vec<ServiceCert>, StoreError> {
+    let address = address.to_lowercase();
+    let mut all = super::live_service_certs(view, now)?;
+    all.retain(|cert| cert.holder.addresses().contains(&address));
+    Ok(all)
+}
+
 /// Returns true if a certificate that is not revoked has replaced `cert`, directly or through others.
 pub fn has_successor(view: &dyn View, cert: &ServiceCert) -> Result<bool, StoreError> {
     let mut next = cert.replaced_by;

@@ -192,6 +192,13 @@ impl AdmissionRule {
         self.lifetime.unwrap_or(usual).min(cluster.lifetime_of(self.role))
     }
 
+    /// Returns true if this rule may refuse a subject that `former` has admitted, or gives it fewer names.
+    pub(crate) fn is_narrower_than(&self, former: &AdmissionRule) -> bool {
+        (&self.issuer, &self.audience, self.role) != (&former.issuer, &former.audience, former.role)
+            || !self.claims.iter().all(|own| former.claims.iter().any(|other| own.includes(other)))
+            || !former.names.iter().all(|name| self.names.contains(name))
+    }
+
     /// Returns true if this rule plainly admits all that `other` does, and gives them no less.
     pub(crate) fn includes(&self, other: &AdmissionRule, cluster: &ClusterState) -> bool {
         let AdmissionRule { keys, claims, token_lifetime_max, grant, names, lifetime, .. } = other.clone();

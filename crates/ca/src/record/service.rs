@@ -257,6 +257,12 @@ impl ServiceHolder {
         }
     }
 
+    /// Returns the e-mail addresses in the SANs and in the common name, in lower case.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        let common_name = self.own_name().filter(|name| name.contains('@'));
+        self.emails().iter().chain(&common_name).map(|address| address.to_lowercase()).collect()
+    }
+
     /// Returns true if both certificates have the same holder, whatever their orders.
     pub fn is_same(&self, other: &ServiceHolder) -> bool {
         match (self, other) {

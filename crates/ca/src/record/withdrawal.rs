@@ -68,7 +68,7 @@ pub(crate) struct Addresses {
 pub struct Incident {
     /// The incident's number; the first is 1.
     pub number: u64,
-    /// The manager or operator as `ROLE/ID`.
+    /// The manager or operator as `ROLE/ID`, or the ACME client as `account/ID`.
     pub name: String,
     /// The time of the report.
     pub at: UnixTime,
@@ -77,6 +77,14 @@ pub struct Incident {
 }
 
 impl Incident {
+    /// The prefix of the name of a stolen ACME client's incident.
+    pub(crate) const OF_ACCOUNT: &str = "account/";
+
+    /// Returns true if an ACME client was reported. Its thief changes nothing on record, so no time rules him out.
+    pub(crate) fn is_of_account(&self) -> bool {
+        self.name.starts_with(Incident::OF_ACCOUNT)
+    }
+
     /// Returns true if a manager was reported.
     pub(crate) fn is_of_manager(&self) -> bool {
         self.name.starts_with("manager/")

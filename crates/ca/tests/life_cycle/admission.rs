@@ -122,7 +122,9 @@ impl World {
 
     fn remove_rule(&mut self, rule: &str, revoke: bool) -> Checked {
         let command = LifeCycleCommand::RemoveRule { name: rule.parse().unwrap(), revoke, by: admin() };
-        let removed = |model: &mut Model| match revoke {
+        let is_for_operators =
+            self.parties[rule.trim_end_matches(&admission_of(""))].slot.kind == Kind::RuleOperator;
+        let removed = |model: &mut Model| match revoke || is_for_operators {
             true => model.revoke_all(rule),
             false => model.record.rights.get_mut(rule).unwrap().status = Status::Revoked,
         };

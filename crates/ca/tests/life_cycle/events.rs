@@ -313,10 +313,8 @@ impl World {
         let (service, key, keeper) =
             (self.holder(Kind::Service, Listens, false), self.public_key(), self.managers[0].clone());
         self.renew_at(&service, key.clone(), &keeper)?;
-        let first = self.model.holding[&service];
         self.renew_at(&service, key, &keeper)?;
-        self.revoke(&service, Reason::KeyCompromise)?;
-        self.model.revoke_cert(first);
+        self.steal_service(&service)?;
         for slot in crate::rows::slots() {
             let is_target = match slot.kind {
                 Kind::Worker | Kind::Pod => slot.habit == Listens && slot.is_exposed,
@@ -333,6 +331,32 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Reports the key of a service as stolen, which suspends its account. The admin then lets that account back.
+    fn steal_service(&mut self, name: &str) -> Checked {
+        let account = self.parties[name].account.clone().unwrap();
+        let set = |model: &mut crate::model::Model, status| {
+            model.record.rights.get_mut(&account).unwrap().status = status
+        };
+        let target = Target::Cert(self.certs[self.model.holding[name]].id);
+        let stolen = fact(|model| {
+            model.revoke_certs(name);
+            set(model, Status::Suspended);
+        });
+        let earlier = self.to_do.len();
+        self.commit(vec![Command::Revoke { target, reason: Reason::KeyCompromise, by: admin() }], stolen)?;
+        self.to_do.truncate(earlier);
+        let certus_ca::Credential::Account(id) = self.credentials[&account].0 else { panic!("{account}") };
+        let (kind, incidents) = (certus_ca::Suspendable::Accounts, vec![id.to_string()]);
+        let by_time =
+            LifeCycleCommand::ConfirmIncidents { kind, incidents, unchanged_since: self.now(), by: admin() };
+        ensure!(
+            certus_ca::preview(&self.store, self.now(), &[by_time.into()]).unwrap().is_err(),
+            "a time confirms {account}"
+        );
+        let confirm = LifeCycleCommand::Confirm { account: Some(id), unchanged_since: None, by: admin() };
+        self.commit(vec![confirm.into()], fact(|model| set(model, Status::Valid))).map(drop)
     }
 
     /// Revokes a node, or the certificate that another holder uses.

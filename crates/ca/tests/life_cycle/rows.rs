@@ -179,6 +179,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
             LifeCycleCommand::ExpireSignatures { .. } => Place::Event(Event::ExpireSignature),
             LifeCycleCommand::PlaceRoot { .. } => Place::Event(Event::RootOffline),
             LifeCycleCommand::HoldRoot { .. } | LifeCycleCommand::RecordFollowers { .. } => PART,
+            LifeCycleCommand::ConfirmRenewal { .. } => PART,
             LifeCycleCommand::DisownIssuer { .. } | LifeCycleCommand::AbandonIssuer { .. } => PART,
             LifeCycleCommand::SetTermsAndRanges { .. } => {
                 Place::Absent("it is `SetTerms` with IP ranges, and has tests of its own")

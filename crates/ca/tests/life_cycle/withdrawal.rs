@@ -1,10 +1,12 @@
 //! One property for all kinds: after a command has reported a withdrawal, that party gets in by no door until a later
 //! command names it and lets it back.
 //!
-//! The oracle is the [`Ledger`], which knows only the arguments and the reports of commands. Few parties share many
+//! Each event is a command as an operator types it. The oracle is the [`Ledger`], which knows only the arguments and the
+//! reports of commands, and what was on each party's [disk](Disks). Few parties share many
 //! events, so that withdrawals meet holders in every state.
 
 mod company;
+mod disks;
 mod doors;
 mod events;
 mod ledger;
@@ -15,6 +17,7 @@ use std::sync::Mutex;
 
 use crate::world::{World, mix};
 use crate::{Checked, Variant, is_full, seed, shortest};
+use disks::Disks;
 use doors::Door;
 use events::Event;
 use ledger::Ledger;
@@ -57,6 +60,7 @@ fn i10_what_was_withdrawn_stays_out() {
 struct Cluster {
     world: World,
     doors: Vec<Door>,
+    disks: Disks,
     ledger: Ledger,
     company: company::Company,
     /// The certificates that rules have given.
@@ -71,6 +75,7 @@ impl Cluster {
         let mut cluster = Cluster {
             world,
             doors: doors::of_rules(),
+            disks: Disks::default(),
             ledger: Ledger::default(),
             company: company::Company::default(),
             by_rule: BTreeSet::new(),

@@ -20,7 +20,7 @@ pub(crate) enum AdmitCommand {
   certus admit list
   certus admit list --json")]
     List,
-    /// Remove a rule; the nodes that it has admitted end with their certificates
+    /// Remove a rule, and log out its operators except yourself; its workers can no longer renew
     #[command(after_help = "Examples:
   certus admit remove deploy
   certus admit remove staff --revoke --dry-run")]
@@ -28,7 +28,7 @@ pub(crate) enum AdmitCommand {
         /// The rule
         #[arg(value_name = "NAME")]
         name: NodeId,
-        /// Also revoke those nodes now, except yourself. Works after the removal too
+        /// Also revoke its workers now. Works after the removal too
         #[arg(long)]
         revoke: bool,
         /// Show what it would do, and change nothing
@@ -170,7 +170,7 @@ pub(crate) struct AddRule {
     #[arg(long, value_name = "TIME")]
     pub(crate) max_token_lifetime: Option<Lifetime>,
     /// Replace the rule with this name. It keeps the claims, id, names and limits that you do not give. A lower grant holds at
-    /// once, the other terms from each node's next renewal
+    /// once. With narrower claims or names, its operators must log in again
     #[arg(long)]
     pub(crate) replace: bool,
     /// With --replace: keep nothing of the former rule

@@ -185,16 +185,17 @@ pub(crate) struct Info {
   certus cert revoke web-2 --reason key-compromise --wait
       all certificates of web-2; returns when all connected nodes reject them
   certus cert revoke 7c01f0…e9 --reason superseded
+      one certificate; its whole node if it is the newest, or with --reason key-compromise
   certus cert revoke shop.apps.internal
       all valid certificates with this name; write service/NAME if a node has it as its id
-  certus cert revoke shop.crt
-      the first certificate in this file, also if a restore has lost its record
+  certus cert revoke shop.crt --reason key-compromise
+      the holder of this certificate; an ACME client's account is suspended too
   certus cert revoke --account 3f09c1a2b4d5-1 --reason key-compromise
       all certificates of an ACME account; the account ends
   certus cert revoke --token 3f09c1a2b4d5 --dry-run
       shows whom this token admitted; without --dry-run they are revoked, and the token ends
-  certus cert revoke host-a --ca certs && certus ca crl --ca certs
-      from a CA in files: a name, a file or a serial; hosts learn of it from the CRL
+  certus cert revoke host-a --ca certs
+      from a CA in files, with its former certificates; updates all.crl, which the hosts need
 
 Reasons: unspecified, key-compromise, affiliation-changed, superseded, cessation-of-operation,
 privilege-withdrawn (RFC 5280 5.3.1)")]
@@ -254,7 +255,8 @@ impl Selection {
 /// `certus cert rotate`.
 #[derive(Args)]
 #[command(after_help = "Replaces key and certificate without closing connections. Without options: this
-user's own.
+user's own, and the former ones are revoked. A node's former certificate stays valid for its
+connections; if others may have a node's key, use `certus cert revoke` instead.
 
 With --all, workers renew first and then managers, a few at a time: the next one starts when
 another has its new certificate in use. Nodes that are offline renew when they are back, clients

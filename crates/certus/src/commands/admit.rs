@@ -74,7 +74,7 @@ async fn remove(
     let report =
         Removed { rule: name.to_string(), revoked: reply.certs.len(), effects: effects::of(&reply.effects) };
     context.terminal.report(&report, || {
-        let revoked = if revoke {
+        let revoked = if revoke || report.revoked > 0 {
             format!("   {} revoked", count(report.revoked as u64, "certificate"))
         } else {
             String::new()
@@ -84,7 +84,7 @@ async fn remove(
     scopes::note_changes(context, &managers, &before).await;
     if !revoke && report.effects.iter().any(|effect| effect.outcome == "suspended") {
         context.terminal.note(&format!(
-            "to end its nodes now: {}",
+            "to end its workers now: {}",
             context.next_command(&format!("admit remove {name} --revoke"))
         ));
     }

@@ -14,4 +14,5 @@ mod operator;
 mod released_data;
 mod restore;
 mod root_rotation;
+mod withdrawals;
 pub(crate) mod workflow;

@@ -57,6 +57,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/GetCert", Repeat::Read),
     // A repeated call reports that it was revoked before.
     ("/certus.v1.Cluster/Revoke", Repeat::Freely),
+    ("/certus.v1.Cluster/RevokeFormer", Repeat::Freely),
     ("/certus.v1.Cluster/Enforcement", Repeat::Read),
     // A node that gets the directive twice renews twice, and still has one certificate.
     ("/certus.v1.Cluster/Rotate", Repeat::Freely),

@@ -88,6 +88,12 @@ impl ManagerClient {
         self.renew_with(home, "", "").await
     }
 
+    /// Revokes this user's former certificates. This client must have the newest.
+    pub async fn revoke_former(&self) -> CallResult<v1::RevokeReply> {
+        let answer = self.api.cluster(async |mut c| c.revoke_former(v1::RevokeFormerRequest {}).await).await;
+        self.explain_result(answer).map_err(super::explain_older)
+    }
+
     /// Renews like [`renew`](Self::renew), with a token for the admission rule `rule`.
     pub async fn renew_with(&self, home: &Home, token: &str, rule: &str) -> CallResult<Stored> {
         let bundle = self.bundle().await?;

@@ -51,6 +51,8 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/ListCerts", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/GetCert", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/Revoke", Requirement::Grant(Grant::Operate)),
+    // An operator with any grant may replace her own key.
+    ("/certus.v1.Cluster/RevokeFormer", Requirement::Member),
     ("/certus.v1.Cluster/Enforcement", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/Rotate", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Cluster/RotateRoot", Requirement::Grant(Grant::Admin)),

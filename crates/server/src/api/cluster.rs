@@ -4,6 +4,7 @@ mod adopted_lists;
 mod amend;
 pub(super) mod blocks;
 mod events;
+mod former;
 mod outlook;
 mod outstanding;
 mod policy;
@@ -242,6 +243,11 @@ impl v1::cluster_server::Cluster for Cluster {
         let mut reply = self.revoke_named(request.get_ref(), caller_of(&request)?).await?;
         super::reports::add_kept(&self.context, &reply.certs, &mut reply.effects).await;
         Ok(Response::new(reply))
+    }
+
+    async fn revoke_former(&self, request: Request<v1::RevokeFormerRequest>) -> Answer<v1::RevokeReply> {
+        let cert = peer_of(&request)?.peer.cert;
+        self.revoke_former_certs(caller_of(&request)?, cert).await.map(Response::new)
     }
 
     async fn preview(&self, request: Request<v1::PreviewRequest>) -> Answer<v1::PreviewReply> {

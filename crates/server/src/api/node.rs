@@ -1,5 +1,6 @@
 //! The `Node` service: renewal, certificates for other programs, and the watch for changes.
 
+mod former;
 pub(super) mod journal;
 mod refused;
 mod watcher;
@@ -149,6 +150,11 @@ impl v1::node_server::Node for Node {
         let understands = Features::of_names(&first.understands);
         let stream = context.presence.arrived(&node, context.state.now(), node_epoch, &understands);
         context.presence.authenticated(&node, stream, &peer.peer);
+        // A restart of a worker with a full disk needs its previous certificate.
+        let is_stored = first.gaps.as_ref().is_some_and(|gaps| gaps.unsaved_certificate.is_none());
+        if is_stored && node.role == Role::Worker {
+            former::end_in_background(context.clone(), node.clone(), peer.peer.cert);
+        }
         context.presence.gaps_reported(&node, stream, first.gaps);
         let from = address.map(tracing::field::display);
         info!(%node, enforces = %node_epoch, from, "watch started");

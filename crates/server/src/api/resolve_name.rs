@@ -5,7 +5,9 @@ use certus_ca::store::{StoreError, View};
 use certus_ca::{AdoptedCert, BlockTarget, CertRecord, NodeRecord, NodeState, ServiceCert, ServiceHolder};
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::escape::shorten;
-use certus_pki::{ClusterName, NodeId, Role, Serial, SerialPart, Sha256, SpiffeId, UnixTime, error_code};
+use certus_pki::{
+    ClusterName, NodeId, Role, San, Serial, SerialPart, Sha256, SpiffeId, UnixTime, error_code,
+};
 
 /// The object that a name refers to.
 pub(crate) enum Named {
@@ -47,7 +49,7 @@ impl Named {
 }
 
 /// Returns everything that `name` matches: `web-1`, `worker/web-1`, `spiffe://prod/worker/web-1`, a serial,
-/// or a name in the certificate of a service or of the adopted CA. Revoked and expired matches are returned
+/// a name in the certificate of a service or of the adopted CA, or else a name of a worker. Revoked and expired matches are returned
 /// only if there are no others.
 fn matches(view: &dyn View, name: &str) -> Result<Result<Vec<Named>, Diagnostic>, StoreError> {
     let node = match find_node(view, name)? {
@@ -73,6 +75,11 @@ fn matches(view: &dyn View, name: &str) -> Result<Result<Vec<Named>, Diagnostic>
         let adopted = certus_ca::find_adopted_certs(view, name, MATCHES_MAX)?;
         found.extend(adopted.into_iter().map(|cert| Named::Adopted(Box::new(cert))));
     }
+    if let (true, Ok(san)) = (found.is_empty(), name.parse::<San>()) {
+        let workers = certus_ca::active_of_role(view, Role::Worker)?.into_iter();
+        let with_name = workers.filter(|worker| worker.sans.contains(&san)).take(MATCHES_MAX);
+        found.extend(with_name.map(|worker| Named::Node(Box::new(worker))));
+    }
     // A serial with too few digits is ambiguous in any case, and so is a list that was cut off.
     if (2..MATCHES_MAX).contains(&found.len()) && SerialPart::read(name).is_none() {
         // The time of the last change is never ahead of the clock, so no valid certificate is taken for
@@ -96,7 +103,7 @@ fn without_cluster_of_workload<'a>(view: &dyn View, name: &'a str) -> Result<&'a
     Ok(path.filter(|path| path.starts_with("workload/")).unwrap_or(name))
 }
 
-/// The valid certificates with one name, whose holders are no nodes.
+/// The valid certificates with one name whose holders are no nodes, and the logins with that e-mail address.
 #[derive(Default)]
 pub(crate) struct SameName {
     /// The newest first.
@@ -104,11 +111,13 @@ pub(crate) struct SameName {
     pub(crate) adopted: Vec<AdoptedCert>,
     /// Those that a restore has lost.
     pub(crate) receipts: Vec<certus_ca::Receipt>,
+    pub(crate) logins: Vec<SpiffeId>,
 }
 
 /// Returns all valid certificates with this name, as a CA directory does. Returns none if the name may mean an active
 /// node or a serial, unless it begins with `service/`.
 pub(crate) fn same_name(view: &dyn View, name: &str, now: UnixTime) -> Result<SameName, StoreError> {
+    let logins = if name.contains('@') { certus_ca::clients_with_address(view, name)? } else { Vec::new() };
     let name = match name.strip_prefix(SERVICE) {
         Some(name) => name,
         None if find_node(view, name)?
@@ -119,11 +128,19 @@ pub(crate) fn same_name(view: &dyn View, name: &str, now: UnixTime) -> Result<Sa
         }
         None => return Ok(SameName::default()),
     };
-    let mut services = certus_ca::service_certs_called(view, name, now)?;
+    let mut services = match name.contains('@') {
+        true => certus_ca::service_certs_with_address(view, name, now)?,
+        false => certus_ca::service_certs_called(view, name, now)?,
+    };
     services.sort_by_key(|cert| (cert.replaced_by.is_some(), std::cmp::Reverse(cert.issued_at)));
     let mut adopted = certus_ca::find_adopted_certs(view, name, usize::MAX)?;
     adopted.retain(|cert| cert.has_name(name) && cert.revoked.is_none() && now <= cert.not_after);
-    Ok(SameName { services, adopted, receipts: certus_ca::journal::receipts_called(view, name, now)? })
+    Ok(SameName {
+        services,
+        adopted,
+        receipts: certus_ca::journal::receipts_called(view, name, now)?,
+        logins,
+    })
 }
 
 /// Tells the name in certificates from the id of a node.

@@ -80,16 +80,19 @@ pub(crate) async fn adoption_of(
     let mut poll = managers.poll().await?;
     poll.present.retain(|present| Some(&present.node) != leaving);
     poll.away.retain(|away| Some(&away.node) != leaving);
+    let is_supported = features.iter().all(|feature| missing_support(*feature, &poll, state.now()).is_none());
+    is_supported.then(|| commands_to_use(managers, features)).transpose()
+}
+
+/// Returns the commands that enable `features`, for a preview. Does not ask the managers.
+pub(crate) fn commands_to_use(managers: &Managers, features: &[Feature]) -> Result<Vec<Command>, StateError> {
     let members: Vec<_> = managers.present()?.into_iter().map(|manager| manager.member).collect();
-    let adopt = |feature: &Feature| {
-        let command = Command::UseFeature {
-            feature: feature.name().to_owned(),
-            members: members.clone(),
-            by: managers.own.clone(),
-        };
-        missing_support(*feature, &poll, state.now()).is_none().then_some(command)
+    let command = |feature: &Feature| Command::UseFeature {
+        feature: feature.name().to_owned(),
+        members: members.clone(),
+        by: managers.own.clone(),
     };
-    Ok(features.iter().map(adopt).collect())
+    Ok(features.iter().map(command).collect())
 }
 
 /// Returns the numbers of all managers. Fails if one does not know `feature`, or does not answer.

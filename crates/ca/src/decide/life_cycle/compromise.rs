@@ -103,6 +103,7 @@ pub(super) fn operator(
         withdraw::node(change_set, &record, Reason::KeyCompromise)?;
     } else {
         rules::end_release(change_set, &record)?;
+        withdraw::join_tokens(change_set, std::slice::from_ref(&record), Reason::KeyCompromise)?;
         if let Some(new) = withdrawal_rows::block_for_id(change_set, node, Reason::KeyCompromise)? {
             let message = read::block(change_set.view, &new.target)?.map(|known| known.message);
             block::enforce(change_set, &Block { message: message.unwrap_or_default(), ..new })?;

@@ -3,7 +3,7 @@
 use std::ops::Bound::{Excluded, Included};
 
 use certus_pki::defaults::LEAF_LIFETIME_MIN;
-use certus_pki::{Feature, Grant, NodeId, Reason, Role, SpiffeId, UnixTime};
+use certus_pki::{Change, Directive, Grant, NodeId, Reason, Role, SpiffeId, UnixTime};
 
 use crate::command::{Reply, RuleRequest};
 use crate::decide::block::hand_over;
@@ -46,9 +46,10 @@ pub(super) fn set(
         )
         .into());
     }
-    let nodes = nodes_of(change_set, &rule.name)?;
+    let mut nodes = nodes_of(change_set, &rule.name)?;
     let has_workers = nodes.iter().any(|node| node.identity.role == Role::Worker);
-    match read::admission_rule(change_set.view, &rule.name)? {
+    let known = read::admission_rule(change_set.view, &rule.name)?;
+    match &known {
         Some(known) if !replace && (known.rule != *rule || known.suspended_at.is_some()) => {
             return Err(RuleRefusal::Exists { name: rule.name.clone() }.into());
         }
@@ -78,12 +79,26 @@ pub(super) fn set(
     change_set.put_rule(&record);
     super::restored::confirm_rule(change_set, &rule.name, &nodes)?;
     incident::forget(change_set, credential(&rule.name))?;
+    if known.is_some_and(|known| rule.is_narrower_than(&known.rule)) && change_set.has_safe_defaults()? {
+        reconsider(change_set, &nodes)?;
+    }
+    nodes.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
     for node in nodes.into_iter().filter(|node| node.grant > rule.grant) {
         withdraw::tokens_above(change_set, &node.identity, rule.grant)?;
         change_set.put(Table::Nodes, key::node(&node.identity), &NodeRecord { grant: rule.grant, ..node });
     }
     block::addresses::outdate_logins(change_set, rule)?;
     block::user_names::keep_scopes(change_set)
+}
+
+/// Lets a narrowed rule decide on its nodes again. Claims are not on record, so clients log in again, and workers renew.
+fn reconsider(change_set: &mut ChangeSet<'_>, nodes: &[NodeRecord]) -> Result<(), Abort> {
+    let (clients, workers) =
+        nodes.iter().cloned().partition::<Vec<_>, _>(|node| node.identity.role == Role::Client);
+    for worker in workers {
+        change_set.change(Change::Direct { node: worker.identity, directive: Directive::RenewNow });
+    }
+    block::log_out(change_set, clients)
 }
 
 fn credential(name: &NodeId) -> Credential {
@@ -110,7 +125,10 @@ pub(super) fn remove(
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
-    let mut nodes = if revoke { nodes_of(change_set, name)? } else { Vec::new() };
+    // A client could use its grant to get one that needs no rule. A worker only serves until its certificate expires.
+    let ends_clients = change_set.has_safe_defaults()?;
+    let mut nodes = nodes_of(change_set, name)?;
+    nodes.retain(|node| revoke || (ends_clients && node.identity.role == Role::Client));
     // The caller must keep access.
     nodes.retain(|node| node.identity != *by);
     let is_by_it = |receipt: &Receipt| matches!(&receipt.origin, CertOrigin::Rule(own) if revoke && own.rule.as_ref() == Some(name));
@@ -156,9 +174,9 @@ pub(super) fn admit(
 ) -> Result<Reply, Abort> {
     change_set.require_manager(by)?;
     let at = change_set.at;
-    let checks_subject = read::uses(change_set.view, Feature::HandOver)?;
+    let users = plan::TokenUsers::in_log(change_set.view)?;
     let NewByRule { plan, grant, admission, former, token, ends, released } =
-        match plan::by_rule(change_set.view, &change_set.cluster, at, planned_at, request, checks_subject)? {
+        match plan::by_rule(change_set.view, &change_set.cluster, at, planned_at, request, users)? {
             ByRule::New(new) => *new,
             ByRule::Existing(record) => return Ok(Reply::Admitted(admit::existing(*record))),
         };

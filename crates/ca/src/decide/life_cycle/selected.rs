@@ -2,6 +2,7 @@
 
 use certus_pki::{CertId, Change, Directive, Feature, Reason, Role, SpiffeId, TokenId, UnixTime};
 
+use crate::decide::service::theft;
 use crate::decide::{ChangeSet, withdraw, withdrawal_rows};
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, AnyToken, Holder};
@@ -58,6 +59,7 @@ pub(super) fn revoke(
                     &ServiceAccount { deactivated_at, ..account },
                 );
             }
+            withdraw::account_token(change_set, id, reason)?;
         }
         Selection::Services => {}
     }
@@ -68,8 +70,14 @@ pub(super) fn revoke(
         block_lost_id(change_set, token, reason)?;
     }
     let (ids, keys): (Vec<_>, Vec<_>) = certs.iter().map(|cert| (cert.cert, cert.key_hash)).unzip();
-    certs.into_iter().for_each(|cert| withdraw::service_cert(change_set, cert, reason));
+    certs.iter().for_each(|cert| withdraw::service_cert(change_set, cert.clone(), reason));
     withdraw::stolen_keys(change_set, &keys, reason, &ids)?;
+    if selection == Selection::Services
+        && reason == Reason::KeyCompromise
+        && change_set.has_safe_defaults()?
+    {
+        theft::stolen_accounts(change_set, &certs)?;
+    }
     Ok((of_nodes.len() + ids.len()) as u64)
 }
 

@@ -1,14 +1,18 @@
 //! Changes the terms of a token and the settings of the cluster. Both apply at the next renewal.
 
 use certus_pki::defaults::{ISSUER_OVER_LEAF, LEAF_LIFETIME_MIN};
-use certus_pki::{Feature, Grant, KeyType, Lifetime, NodeSubject, Role, San, SpiffeId, TokenId};
+use certus_pki::{
+    Change, Directive, Feature, Grant, KeyType, Lifetime, NodeSubject, Reason, Role, San, SpiffeId, TokenId,
+};
 
 use crate::command::{Settings, check_settings};
 use crate::decide::{ChangeSet, withdraw};
 use crate::plan::{Abort, check_company_names, require_grant};
 use crate::read::{self, AnyToken};
 use crate::record::meta::ClusterConstants;
-use crate::record::{IpRange, ServiceToken, Since, Terms, TokenOptions, TokenRecord, Webhook};
+use crate::record::{
+    IpRange, ServiceHolder, ServiceToken, Since, Terms, TokenName, TokenOptions, TokenRecord, Webhook,
+};
 use crate::refusal::Refusal;
 use crate::store::Table;
 use crate::tables::{
@@ -70,7 +74,70 @@ pub(super) fn set_terms(
     {
         limit_workers(change_set, id, names)?;
     }
+    if change_set.has_safe_defaults()? {
+        withdraw_names(change_set, &token, names, ranges.unwrap_or(&options.ranges))?;
+        narrow_replacements(change_set, &token, names)?;
+    }
     write_terms(change_set, token, terms, names, ranges)
+}
+
+/// Takes the names that `token` no longer gives from its holders. A worker renews, and loses its former certificate
+/// when it has stored the new one ([`crate::steps_after_renewal`]).
+fn withdraw_names(
+    change_set: &mut ChangeSet<'_>,
+    token: &AnyToken,
+    names: &[San],
+    ranges: &[IpRange],
+) -> Result<(), Abort> {
+    let (view, id) = (change_set.view, token.id());
+    let AnyToken::Node(TokenRecord { role, sans, .. }) = token else {
+        let permitted = TokenName::join(names, ranges);
+        for cert in read::live_service_certs(view, change_set.at)? {
+            if matches!(&cert.holder, ServiceHolder::Account { account, .. } if account.token == id)
+                && !cert.names.iter().all(|name| permitted.iter().any(|own| own.permits(name)))
+            {
+                withdraw::service_cert(change_set, cert, Reason::PrivilegeWithdrawn);
+            }
+        }
+        return Ok(());
+    };
+    if read::covers(names, sans) {
+        return Ok(());
+    }
+    for node in read::active_of_role(view, *role)? {
+        if node.admitted_by != Some(id) || read::covers(names, &node.sans) {
+            continue;
+        }
+        // Nothing makes an operator renew.
+        if *role == Role::Client {
+            let allowed =
+                format!("all that {} has; first run: certus cluster operators remove {0}", node.identity.id);
+            return Err(Refusal::out_of_bounds("list of names", allowed, "fewer").into());
+        }
+        change_set.change(Change::Direct { node: node.identity, directive: Directive::RenewNow });
+    }
+    Ok(())
+}
+
+/// Takes the names that `token` loses from the tokens that replace its nodes.
+fn narrow_replacements(change_set: &mut ChangeSet<'_>, token: &AnyToken, names: &[San]) -> Result<(), Abort> {
+    let AnyToken::Node(token) = token else { return Ok(()) };
+    let mut removed = token.sans.clone();
+    removed.retain(|name| !read::covers(names, std::slice::from_ref(name)));
+    if removed.is_empty() {
+        return Ok(());
+    }
+    for replacement in read::replacements_of(change_set.view, &token.token, change_set.at)? {
+        let left: Vec<San> =
+            replacement.sans.iter().filter(|name| !removed.contains(name)).cloned().collect();
+        if left != replacement.sans {
+            let terms = read::terms(change_set.view, &replacement.token)?.unwrap_or_default();
+            let replacement = AnyToken::Node(replacement);
+            withdraw_names(change_set, &replacement, &left, &[])?;
+            write_terms(change_set, replacement, &terms, &left, None)?;
+        }
+    }
+    Ok(())
 }
 
 fn limit_workers(change_set: &mut ChangeSet<'_>, token: &TokenId, names: &[San]) -> Result<(), Abort> {

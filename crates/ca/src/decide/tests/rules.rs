@@ -223,7 +223,7 @@ fn a_client_renews_only_with_a_valid_certificate_of_its_own() {
 }
 
 #[test]
-fn a_removal_blocks_an_id_until_a_join_consumes_a_replace_token() {
+fn a_removal_blocks_an_id_until_the_subject_of_a_replace_token_joins() {
     for ((number, rule), has_blocks) in
         [(1, "vms"), (2, "pods"), (3, "staff")].into_iter().flat_map(|one| [(one, true), (one, false)])
     {
@@ -234,7 +234,10 @@ fn a_removal_blocks_an_id_until_a_join_consumes_a_replace_token() {
         assert!(is_blocked(join(&mut world, rule, rule)));
         let create =
             CreateToken { role: node.role, id: Some(id(rule)), replace: true, ..world.token(number) };
-        let token = world.create(create).unwrap();
+        world.create(CreateToken { secret_hash: Sha256::of(b"for its holder"), ..create.clone() }).unwrap();
+        assert!(is_blocked(join(&mut world, rule, rule)));
+        let (token, subject) = (create.secret_hash.into(), request(&world, rule, rule).subject);
+        world.apply(&LifeCycleCommand::HandOver { create, subject }.into()).unwrap();
         join(&mut world, rule, rule).unwrap();
         assert!(!read::token(&world.store, &token).unwrap().unwrap().is_live(world.now));
         world.revoke(Target::Node(node)).unwrap();
@@ -296,7 +299,8 @@ fn a_removed_person_is_blocked_under_every_id_also_after_the_login_has_ended() {
         grant: Grant::Read,
         by: operator(),
     };
-    world.apply(&Command::CreateToken(consent)).unwrap();
+    let subject = request(&world, "staff", "ann").subject;
+    world.apply(&LifeCycleCommand::HandOver { create: consent, subject }.into()).unwrap();
     renamed(&mut world).unwrap();
     pass(&mut world, 2);
     renamed(&mut world).unwrap();

@@ -251,9 +251,9 @@ fn a_time_that_fits_two_incidents_needs_their_names() {
 fn a_confirmation_during_an_intrusion_does_not_count() {
     let mut world = world();
     steal_ann(&mut world);
-    let second = world.now;
+    let (second, reported) = (world.now, read::incidents(&world.store).unwrap()[0].at);
     // The thief of the manager writes in the admin's name.
-    run(&mut world, confirm(second, &[], operator())).unwrap();
+    run(&mut world, confirm(reported, &[], operator())).unwrap();
     steal_manager(&mut world);
     for _ in 0..2 {
         run(&mut world, confirm(second, &[], operator())).unwrap();
@@ -266,7 +266,7 @@ fn a_login_by_a_rule_that_a_thief_has_confirmed_is_revoked_with_the_thief() {
     let mut world = world();
     steal_ann(&mut world);
     world.admin(2, "dan");
-    let confirmation = confirm(world.now, &[], client("dan"));
+    let confirmation = confirm(read::incidents(&world.store).unwrap()[0].at, &[], client("dan"));
     run(&mut world, confirmation).unwrap();
     let accomplice = join(&mut world, "door", "eve").unwrap();
     run(&mut world, LifeCycleCommand::ReportOperator { node: client("dan"), by: operator() }).unwrap();
@@ -306,18 +306,14 @@ fn the_confirmation_of_a_stolen_manager_sets_the_blocks_again_that_ended_during_
 }
 
 #[test]
-fn a_time_after_the_report_names_what_the_intruder_may_have_made_and_revives_no_earlier_incident() {
-    let mut world = world();
-    steal_ann(&mut world);
-    let late = |world: &mut World| {
-        world.wait(Lifetime::from_hours(1));
-        let confirmation = confirm(world.now, &[], operator());
-        names(&run(world, confirmation).unwrap(), Subject::AdmissionRule, Outcome::Changed)
-    };
-    assert_eq!(late(&mut world), ["door"]);
-    steal_manager(&mut world);
-    assert_eq!(late(&mut world), ["pods", "staff", "vms"]);
-    assert_eq!(open_rules(&world), ["pods", "staff", "vms"]);
+fn a_time_after_the_report_is_refused_and_replays_as_before() {
+    for is_replay in [false, true] {
+        let mut world = world_with(|feature| !is_replay || *feature != Feature::SafeDefaults);
+        steal_ann(&mut world);
+        let late = confirm(world.now, &[], operator());
+        assert_eq!(matches!(run(&mut world, late), Err(Refusal::OutOfBounds { .. })), !is_replay);
+        assert_eq!(open_rules(&world).iter().any(|name| name == "door"), is_replay);
+    }
 }
 
 #[test]

@@ -116,6 +116,14 @@ fn the_encodings_have_not_changed() {
         ),
         command("name-source", LifeCycleCommand::RecordNameSource { source: source(), by: operator() }),
         event("name-source-recorded", LifeCycleEvent::NameSourceRecorded { source: source() }),
+        command(
+            "confirm-renewal",
+            LifeCycleCommand::ConfirmRenewal {
+                node: worker("db-1"),
+                cert: super::examples::cert_record().cert,
+                by: operator(),
+            },
+        ),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "withdrawals.hex would now be:\n{today}");

@@ -107,7 +107,7 @@ impl List<'_> {
                 ),
                 vec![
                     format!(
-                        "(umask 077; certus token create --role manager --id {id} --replace > {id}.token)"
+                        "certus token create --role manager --id {id} --replace > {id}.token"
                     ),
                     format!(
                         "certus manager join --manager {} --token-file {id}.token --data-dir DIR --listen {}",

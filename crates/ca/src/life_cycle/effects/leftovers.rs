@@ -17,11 +17,16 @@ use crate::tables::{META_BLOCK, META_SERVICE_ACCOUNT, META_SERVICE_CERT};
 
 impl Comparison<'_> {
     /// Reports the open tokens with which revoked workers or ended accounts were admitted. Their machines may
-    /// still have them.
+    /// still have them. Such a token stays open only while a manager lacks the feature `safe-defaults`.
     pub(super) fn open_tokens_of_revoked(&mut self) -> Result<(), StoreError> {
+        if read::uses(self.after, certus_pki::Feature::SafeDefaults)? {
+            return Ok(());
+        }
         let nodes = self.written::<NodeRecord>(Table::Nodes, &[])?.into_iter();
-        let nodes =
-            nodes.filter(|node| node.state != NodeState::Active && node.identity.role != Role::Manager);
+        let nodes = nodes.filter(|node| {
+            matches!(node.state, NodeState::Revoked { reason, .. } if !read::is_planned(reason))
+                && node.identity.role != Role::Manager
+        });
         let mut tokens: BTreeSet<_> = nodes.filter_map(|node| node.admitted_by).collect();
         let accounts = self.written::<ServiceAccount>(Table::Meta, META_SERVICE_ACCOUNT)?.into_iter();
         tokens.extend(
@@ -243,9 +248,9 @@ impl Comparison<'_> {
         let kind_of = |role| if role == Role::Client { HolderKind::Operator } else { HolderKind::Worker };
         let Command::LifeCycle(command) = command else { return Ok(None) };
         Ok(match command {
-            LifeCycleCommand::RemoveRule { name, revoke: true, .. } => {
+            LifeCycleCommand::RemoveRule { name, revoke, .. } => {
                 let role = read::admission_rule(self.before, name)?.map_or(Role::Worker, |one| one.rule.role);
-                Some((kind_of(role), format!("by the rule {name}")))
+                (*revoke || role == Role::Client).then(|| (kind_of(role), format!("by the rule {name}")))
             }
             LifeCycleCommand::RevokeAll { selection: Selection::Token(id), .. } => {
                 let kind = match AnyToken::read(self.before, id)? {

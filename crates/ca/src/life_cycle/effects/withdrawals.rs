@@ -19,8 +19,6 @@ pub(super) struct Confirmed {
     pub(super) since: UnixTime,
     /// The numbers of its incidents.
     incidents: BTreeSet<u64>,
-    /// True if its time is after their report, so that it covers the intruder's changes too.
-    pub(super) is_late: bool,
 }
 
 impl Confirmed {
@@ -45,11 +43,9 @@ impl Confirmed {
             _ => return Ok(None),
         };
         let incidents = read::confirmed_incidents(view, kind, names, since)?.unwrap_or_default();
-        let is_late = incidents.iter().any(|one| one.at < since);
         Ok(Some(Confirmed {
             kind,
             since: read::earliest_record_of(view, since)?,
-            is_late,
             incidents: incidents.iter().map(|one| one.number).collect(),
         }))
     }
@@ -67,6 +63,9 @@ impl Comparison<'_> {
         let Some(confirmed) = suspects.confirmed.as_ref().filter(|confirmed| confirmed.kind == kind) else {
             return Ok(false);
         };
+        if matches!(credential, Credential::Account(id) if read::is_stolen_account(self.after, id)?) {
+            return Ok(false);
+        }
         let mut open = read::open_incidents(self.after, credential)?;
         open.retain(|number| !confirmed.incidents.contains(number));
         if open.is_empty() || read::permits(self.after, credential, self.now)? == read::Permit::Ended {

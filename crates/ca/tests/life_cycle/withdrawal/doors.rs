@@ -13,13 +13,15 @@ use super::Cluster;
 use super::events::{NODES, node, node_name, rule};
 use crate::world::identity;
 
-pub(super) const KINDS: [&str; 8] =
-    ["join", "rule", "renewal", "handshake", "new account", "order", "dependent", "list"];
+pub(super) const KINDS: [&str; 9] =
+    ["join", "rule", "renewal", "handshake", "new account", "order", "dependent", "list", "other id"];
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Door {
     /// A join with this token, as one of [`NODES`].
     Join(Sha256, usize),
+    /// A join with this token, under an id that nobody has had.
+    OtherId(Sha256, Role),
     /// A join or a login by a rule, with a fresh token.
     Rule(usize),
     /// A renewal with this certificate.
@@ -54,6 +56,7 @@ impl Door {
             Door::Order(_) => 5,
             Door::Dependent(..) => 6,
             Door::List(..) => 7,
+            Door::OtherId(..) => 8,
         }]
     }
 }
@@ -95,7 +98,12 @@ impl Cluster {
             (0..NODES.len()).filter(|m| NODES[*m].sub == NODES[n].sub).filter(has_had).map(id).collect()
         };
         match door {
-            Door::Join(secret, n) => vec![format!("token {}", TokenId::from(*secret)), id(*n)],
+            Door::Join(secret, n) if !self.disks.is_replacement(&TokenId::from(*secret)) => {
+                vec![format!("token {}", TokenId::from(*secret)), id(*n)]
+            }
+            Door::Join(secret, _) | Door::OtherId(secret, _) => {
+                vec![format!("token {}", TokenId::from(*secret))]
+            }
             Door::Rule(n) => [vec![id(*n)], by_rule(*n), aliases(*n)].concat(),
             Door::Renewal(n, from) if self.is_by_rule(from) => {
                 [vec![id(*n), cert(from)], by_rule(*n)].concat()
@@ -123,6 +131,12 @@ impl Cluster {
             Door::Handshake(_, _, chain) => verify_peer(&chain.0, bundle, now, Purpose::Client).is_ok(),
             Door::List(_, cert, not_after) => {
                 now <= *not_after && certus_ca::revocation(view, cert).unwrap().is_none()
+            }
+            Door::OtherId(secret_hash, role) => {
+                let (secret_hash, role, id) = (*secret_hash, *role, identity(*role, "stranger").id);
+                certus_ca::plan_join(view, now, &JoinRequest { secret_hash, role, id, public_key: key })
+                    .unwrap()
+                    .is_ok()
             }
             Door::NewAccount(token) => {
                 certus_ca::decide(view, now, &self.world.create_account(*token, key)).unwrap().reply.is_ok()
@@ -157,7 +171,7 @@ impl Cluster {
         let (now, key, serial) = (self.world.now(), self.world.public_key(), self.world.serial());
         let (manager, by) = (self.world.managers[0].clone(), self.world.keeper());
         match *door {
-            Door::Handshake(..) | Door::List(..) => {}
+            Door::Handshake(..) | Door::List(..) | Door::OtherId(..) => {}
             Door::NewAccount(token) => {
                 if let Some(Reply::Service(ServiceReply::Account { account, .. })) =
                     self.apply(self.world.create_account(token, key))
@@ -176,6 +190,9 @@ impl Cluster {
                     (CertId { issuer: ca.issuer.key_hash(), serial }, vec![der.clone(), ca.der()]);
                 self.apply(Command::Service(ServiceCommand::Issue { request, planned_at: now, der, by }))
                     .unwrap();
+                if let Door::Order(account) = *door {
+                    self.disks.ordered(account, cert);
+                }
                 self.doors.push(match *door {
                     Door::Dependent(n, true) => Door::Handshake(n, cert, Chain(chain)),
                     Door::Dependent(n, false) => Door::List(Some(n), cert, plan.validity.not_after),
@@ -189,6 +206,15 @@ impl Cluster {
                 let command = command(der.clone());
                 let cert = CertId { issuer: ca.issuer.key_hash(), serial };
                 self.ledger.came_back.insert(node_name(n));
+                match *door {
+                    Door::Join(secret, _) => self.disks.joined(n, Some(secret.into()), cert),
+                    Door::Rule(_) => self.disks.joined(n, None, cert),
+                    _ => self.disks.renewed(n, cert),
+                }
+                // Only the holder of the secret ends the block.
+                if matches!(*door, Door::Join(secret, _) if self.disks.is_replacement(&secret.into())) {
+                    self.ledger.let_back(&format!("block {}", node_name(n)));
+                }
                 self.by_rule.extend(matches!(command, Command::LifeCycle(_)).then_some(cert));
                 self.apply(command).unwrap();
                 self.doors

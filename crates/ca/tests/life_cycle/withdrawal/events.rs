@@ -97,6 +97,8 @@ pub(super) enum Event {
     Allow(By),
     Remove(usize),
     RevokeSerial(usize),
+    /// Revokes a certificate by its file or serial, as `key-compromise`.
+    KeyStolen(usize),
     RevokeAll(usize),
     RemoveRule(usize, bool),
     Forbid,
@@ -104,6 +106,8 @@ pub(super) enum Event {
     ManagerStolen,
     /// Confirms all three kinds, with a time just before the last incident.
     Confirm,
+    /// Confirms the admission rules with a time after the last incident, which must let nobody back.
+    ConfirmLate,
     ConfirmAccount(usize),
     /// Confirms all three kinds for an incident that the command names.
     ConfirmIncident(usize),
@@ -119,7 +123,7 @@ pub(super) enum Event {
     Root(RootEvent),
 }
 
-pub(super) const KINDS: [&str; 19] = [
+pub(super) const KINDS: [&str; 20] = [
     "Token",
     "ReplaceToken",
     "ServiceToken",
@@ -127,6 +131,7 @@ pub(super) const KINDS: [&str; 19] = [
     "Allow",
     "Remove",
     "RevokeSerial",
+    "KeyStolen",
     "RevokeAll",
     "RemoveRule",
     "Forbid",
@@ -165,7 +170,7 @@ pub(super) fn generate(seed: u64, length: usize) -> Vec<Event> {
         let n = if below(5) == 0 { below(NODES.len()) } else { focus[below(2)] };
         let by = [None, Some(0), Some(focus[0])][below(3)].filter(|by| NODES[*by].role == Role::Client);
         let (rule, any) = (NODES[n].rule.unwrap_or(4), below(4));
-        match below(32) {
+        match below(35) {
             0..=4 => Event::Enter(n),
             5 => Event::Order,
             6 | 7 => Event::Wait(any),
@@ -187,7 +192,9 @@ pub(super) fn generate(seed: u64, length: usize) -> Vec<Event> {
             28 => Event::Demote(by.unwrap_or(0)),
             29 => Event::NarrowToken(any),
             30 => Event::NarrowRule(rule),
-            _ => Event::ConfirmAccount(any),
+            31 => Event::ConfirmAccount(any),
+            32 => Event::ConfirmLate,
+            _ => Event::KeyStolen(any),
         }
     };
     interleave((0..length).map(event).collect(), seed)
@@ -201,10 +208,13 @@ impl Cluster {
 
     /// Runs a command as the command line does, and reads its report. Returns true after a success.
     fn report(&mut self, command: impl Into<Command>, incident: Option<String>) -> bool {
-        let (command, now) = (command.into(), self.world.now());
-        match certus_ca::preview(&self.world.store, now, std::slice::from_ref(&command)).unwrap() {
+        let commands = certus_ca::plan_withdrawal(&self.world.store, command.into()).unwrap();
+        let now = self.world.now();
+        match certus_ca::preview(&self.world.store, now, &commands).unwrap() {
             Ok(effects) => {
-                self.apply(command).expect("the dry run has succeeded");
+                for command in commands {
+                    self.apply(command).expect("the dry run has succeeded");
+                }
                 let number = incident.map(|name| self.ledger.incident(now, name));
                 self.ledger.read(&effects, number);
                 true
@@ -227,8 +237,8 @@ impl Cluster {
     fn succeeds(&mut self, event: Event) -> bool {
         let operator = |by: By| by.map_or_else(admin, node);
         let (by, db) = (admin(), || identity(Role::Worker, "db").id);
-        let block = |n| format!("block {}", node_name(n));
-        let mut withdraws = None;
+        let mut withdraws = Vec::new();
+        let mut incident = None;
         let mut lets_back = None;
         let command: Command = match event {
             Event::Enter(n) => return self.enter_all(|door| matches!(door, Door::Join(_, own) | Door::Rule(own) | Door::Renewal(own, _) | Door::Dependent(own, _) if *own == n)),
@@ -239,7 +249,10 @@ impl Cluster {
                 let replace = matches!(event, Event::ReplaceToken(..));
                 let create = self.token(node(n), replace, operator(by));
                 self.doors.push(Door::Join(create.secret_hash, n));
-                lets_back = replace.then(|| block(n));
+                match replace {
+                    true => self.disks.add_replacement(create.secret_hash.into(), n),
+                    false => self.doors.push(Door::OtherId(create.secret_hash, create.role)),
+                }
                 Command::CreateToken(create)
             }
             Event::ServiceToken(by) => {
@@ -273,16 +286,22 @@ impl Cluster {
                 Command::Service(ServiceCommand::AllowWorkload { workload: db(), nodes: vec!["*".to_owned()], by: operator(by) })
             }
             Event::Remove(n) => {
-                withdraws = Some(block(n));
+                withdraws = self.disks.of_party(n);
                 Command::Revoke { target: Target::Node(node(n)), reason: REASON, by }
             }
-            Event::RevokeSerial(place) => {
+            Event::RevokeSerial(place) | Event::KeyStolen(place) => {
                 let Some(cert) = self.pick(place, |door| match door {
                     Door::Handshake(_, cert, _) | Door::List(_, cert, _) => Some(*cert),
                     _ => None,
                 }) else { return false };
-                withdraws = Some(format!("certificate {}", cert.serial));
-                Command::Revoke { target: Target::Cert(cert), reason: REASON, by }
+                let reason = if matches!(event, Event::KeyStolen(_)) { Reason::KeyCompromise } else { REASON };
+                withdraws = self.disks.of_certificate(&cert, reason);
+                let target = Target::Cert(cert);
+                let command = Command::Revoke { target, reason, by };
+                if let [Command::LifeCycle(LifeCycleCommand::ReportOperator { node, .. })] = &certus_ca::plan_withdrawal(&self.world.store, command.clone()).unwrap()[..] {
+                    incident = Some(format!("{}/{}", node.role, node.id));
+                }
+                command
             }
             Event::RevokeAll(place) => {
                 let Some(selection) = self.pick(place, |door| match door {
@@ -291,22 +310,26 @@ impl Cluster {
                     Door::Order(account) => Some(Selection::Account(*account)),
                     _ => None,
                 }) else { return false };
+                if let Selection::Account(account) = selection {
+                    withdraws = self.disks.of_account(&account);
+                }
                 LifeCycleCommand::RevokeAll { selection, reason: REASON, by }.into()
             }
-            Event::RemoveRule(number, revoke) => LifeCycleCommand::RemoveRule { name: rule(number).name, revoke, by }.into(),
+            Event::RemoveRule(number, revoke) => {
+                withdraws = self.disks.of_rule(number, revoke);
+                LifeCycleCommand::RemoveRule { name: rule(number).name, revoke, by }.into()
+            }
             Event::Forbid => Command::Service(ServiceCommand::ForbidWorkload { workload: db(), nodes: Vec::new(), by }),
             Event::OperatorStolen(n) => {
-                let is_done = self.report(LifeCycleCommand::ReportOperator { node: node(n), by }, Some(node_name(n)));
-                if is_done {
- self.ledger.withdraw(block(n));
-}
-                return is_done;
+                (withdraws, incident) = (self.disks.of_party(n), Some(node_name(n)));
+                LifeCycleCommand::ReportOperator { node: node(n), by }.into()
             }
             Event::ManagerStolen => {
                 let node = self.join_manager();
                 let name = format!("manager/{}", node.id);
                 return self.report(Command::RemoveManager { node, compromised: true, by }, Some(name));
             }
+            Event::ConfirmLate => LifeCycleCommand::ConfirmRules { unchanged_since: self.world.now(), by }.into(),
             Event::Confirm => return self.confirm(None),
             Event::ConfirmIncident(place) => return self.confirm(Some(place)),
             Event::ConfirmAccount(place) => {
@@ -316,7 +339,10 @@ impl Cluster {
             }
             Event::Block(n, form) => {
                 let (target, message) = (target(n, form), String::new());
-                withdraws = Some(format!("block {target}"));
+                withdraws = match target {
+                    BlockTarget::Id(_) => self.disks.of_party(n),
+                    _ => vec![format!("block {target}")],
+                };
                 LifeCycleCommand::Block { target, reason: REASON, message, by }.into()
             }
             Event::Unblock(by, n, form) => {
@@ -325,7 +351,7 @@ impl Cluster {
                 LifeCycleCommand::Unblock { target, by: operator(by) }.into()
             }
         };
-        let is_done = self.report(command, None);
+        let is_done = self.report(command, incident);
         if is_done {
             withdraws.into_iter().for_each(|name| self.ledger.withdraw(name));
             lets_back.into_iter().for_each(|name| self.ledger.let_back(&name));

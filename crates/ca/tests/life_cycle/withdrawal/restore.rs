@@ -354,7 +354,7 @@ impl Cluster {
                     ServiceDecision::Existing { .. } => None,
                 }
             }
-            Door::Handshake(..) | Door::List(..) | Door::NewAccount(_) => None,
+            Door::Handshake(..) | Door::List(..) | Door::NewAccount(_) | Door::OtherId(..) => None,
         }
     }
 

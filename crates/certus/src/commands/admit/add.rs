@@ -59,6 +59,11 @@ async fn set(
     let former = before.iter().find(|former| former.name == rule.name && !former.by.is_empty());
     if let Some(former) = former.filter(|_| replace && !args.reset).filter(is_trusted) {
         keep_unnamed(&mut rule, former, args);
+        if args.grant.is_none() && rule.role == former.role && rule.grant != former.grant {
+            let message =
+                format!("the changed rule admits others, so it does not keep the grant {}", former.grant);
+            return Err(Diagnostic::new(error_code::USAGE, message).hint("add --grant GRANT"));
+        }
     }
     if require_review {
         // A manager without blocks would store the rule, and not enforce it.
@@ -282,12 +287,13 @@ fn keep_unnamed(rule: &mut v1::AdmissionRule, former: &v1::AdmissionRule, args: 
     }
     rule.version = former.version;
     rule.role.clone_from(&former.role);
-    if rule.claims.is_empty() {
-        rule.claims.clone_from(&former.claims);
-    }
-    if !rule.claims.iter().any(is_review) {
-        rule.claims.extend(former.claims.iter().filter(|claim| is_review(claim)).cloned());
-    }
+    // `--service-account NAMESPACE/*` names the account too.
+    let is_named = |claim: &v1::Claim| {
+        rule.claims.iter().any(|own| own.name == claim.name)
+            || (rule.issuer == KUBERNETES && !is_review(claim))
+    };
+    let unnamed: Vec<v1::Claim> = former.claims.iter().filter(|claim| !is_named(claim)).cloned().collect();
+    rule.claims.extend(unnamed);
     let has_all = |one: &v1::AdmissionRule, other: &v1::AdmissionRule| {
         other.claims.iter().all(|claim| one.claims.contains(claim))
     };
@@ -367,7 +373,13 @@ mod tests {
                 "ISSUER --claim a=1 --shared --lifetime 2h".to_owned(),
             ),
             (JOBS, "ISSUER --claim a=1 --claim b=2", format!("{JOBS} --claim b=2")),
+            (JOBS, "ISSUER --claim b=2", "ISSUER --claim b=2 --claim a=1 --grant admin".to_owned()),
             (JOBS, "ISSUER --claim a=2", "ISSUER --claim a=2 --grant read".to_owned()),
+            (
+                "ISSUER --claim a=1 --claim b=1",
+                "ISSUER --claim a=2",
+                "ISSUER --claim a=2 --claim b=1".to_owned(),
+            ),
             (JOBS, "ISSUER --grant operate", JOBS.replace("admin", "operate")),
             (PODS, "--service-account shop/web", PODS.to_owned()),
             (PODS, "--service-account shop/web --service back", PODS.replace("front", "back")),

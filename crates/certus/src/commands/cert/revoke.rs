@@ -3,7 +3,6 @@
 mod ca_directory;
 mod same_name;
 
-use certus_client::operator::ManagerClient;
 use certus_pki::{Certificate, Diagnostic, error_code};
 use certus_server::EffectReport;
 use certus_wire::v1;
@@ -20,7 +19,6 @@ use crate::events::enforcement::{EnforcementData, enforced, note_lists, serials,
 use crate::files;
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
-use certus_client::view::node_state::NodeState;
 
 #[derive(Serialize)]
 struct Report<'a> {
@@ -107,7 +105,7 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
         let mut text = format!("revoked   {what}   {certs}   revision {}", epoch.revision);
         if reply.tokens > 0 {
             text += &format!(
-                "\nvoided    {} that named it, or that it created",
+                "\nvoided    {} that admitted it, named it, or that it created",
                 count(reply.tokens.into(), "token")
             );
         }
@@ -135,17 +133,15 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
     context.terminal.report(&report, text);
     if let Some(operator) = reply.node.as_deref().filter(|node| format::role(node) == "client")
         && revoke.reason == certus_pki::Reason::KeyCompromise
+        && !reply.is_reported
     {
         let command = format!("cluster operators remove {} --compromised", format::short_node(operator));
         context.terminal.note(&format!(
-            "to withdraw what a thief has made with this key: {}",
+            "only another admin can withdraw what a thief has made with this key: {}",
             context.next_command(&command)
         ));
     }
     note_lists(context, &report.lists_behind, &report.lists_final);
-    if is_one_cert {
-        note_last(context, &managers, &object).await;
-    }
     let unfinished = enforcement.is_some_and(|enforcement| !enforcement.pending.is_empty());
     Ok(if unfinished { Exit::Problems } else { Exit::Done })
 }
@@ -173,17 +169,5 @@ pub(super) fn selected(selection: &Selection) -> String {
 
 fn as_revocation(reply: v1::EventReply) -> v1::RevokeReply {
     let v1::EventReply { epoch, effects, certs, lists_behind, lists_final } = reply;
-    v1::RevokeReply { epoch, effects, certs, lists_behind, lists_final, node: None, tokens: 0 }
-}
-
-/// Notes that a node lost the certificate that it uses: it stops as if it had been removed.
-async fn note_last(context: &Context, managers: &ManagerClient, serial: &str) {
-    let certs = managers.cert(serial).await.unwrap_or_default();
-    let Some(cert) = certs.iter().find(|cert| cert.newest) else { return };
-    let id = format::short_node(&cert.node);
-    let back = NodeState::CertificateRevoked.advice(&cert.node);
-    let back = back.unwrap_or_default();
-    context.terminal.note(&format!(
-        "this was the newest certificate of {id}, so the node that uses it stops when it learns of this. To bring it back: {back}"
-    ));
+    v1::RevokeReply { epoch, effects, certs, lists_behind, lists_final, ..v1::RevokeReply::default() }
 }

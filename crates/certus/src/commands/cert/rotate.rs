@@ -101,10 +101,15 @@ async fn notify_node(context: &Context, name: &str) -> Result<Exit, Diagnostic> 
     Ok(Exit::Done)
 }
 
-/// Renews this user's certificate.
+/// Renews this user's certificate, and revokes the former ones when the new one is saved.
 async fn rotate_own(context: &Context) -> Result<Exit, Diagnostic> {
     let stored = context.managers().await?.renew(context.home()?).await?;
+    let revoked = async { context.managers().await?.revoke_former().await };
+    revoked.await.map_err(|why| {
+        why.after("the new key is saved, but the former one is still valid", "repeat the command")
+    })?;
     show(context, &Renewed::of(&stored.leaf));
+    context.terminal.info("the former key is revoked");
     Ok(Exit::Done)
 }
 

@@ -25,8 +25,12 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
     let token = token.map_err(|why| explain_ranges(why, set.san.iter().chain(&set.remove_san)))?;
     context.terminal.report(&list::data(&token, format::now()), || {
         let or = |text: String, otherwise: &str| if text.is_empty() { otherwise.to_owned() } else { text };
+        let removed = match set.remove_san.is_empty() {
+            true => "applies   ",
+            false => "removed   certificates with these names are revoked; a worker's own after its renewal, which is due now\napplies   other changes ",
+        };
         format!(
-            "token     {id}\nnames     {}\nterms     {}\napplies   at the next renewal of each holder; to renew now: {}",
+            "token     {id}\nnames     {}\nterms     {}\n{removed}at the next renewal of each holder; to renew now: {}",
             or(token.sans.join(", "), "none"),
             or(certus_client::view::records::token_terms(&token), "those of the cluster"),
             context.next_command(&format!("cert rotate --token {}", set.id)),
@@ -47,11 +51,6 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
             _ => effect.text.clone(),
         };
         text.trim().lines().for_each(|line| context.terminal.note(line));
-    }
-    if !set.remove_san.is_empty() {
-        context.terminal.note(
-            "earlier certificates of nodes and ACME clients keep a removed name until they expire; after the renewal, revoke them by serial: certus cert list --all",
-        );
     }
     Ok(Exit::Done)
 }

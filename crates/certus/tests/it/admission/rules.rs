@@ -5,7 +5,7 @@ use serde_json::json;
 use super::fixture::{Issuer, log_in, nodes, worker};
 use crate::support::approvals::{login_url, on_terminal};
 use crate::support::cluster::Group;
-use crate::support::harness::{World, rotate, until};
+use crate::support::harness::{World, next_second, rotate, until};
 
 #[test]
 fn i6_only_a_matching_token_gets_a_certificate_and_a_refusal_never_shows_the_rule() {
@@ -95,6 +95,8 @@ fn a_client_logs_in_at_two_places_and_an_older_login_gains_no_other_rules_grant(
     world.run(&["cluster", "operators", "remove", "ci-1"]).ok();
     assert_ne!(log_in("e", json!("pull")).code, 0);
     world.run(&["token", "create", "--role", "client", "--grant", "read", "--id", "ci-1", "--replace"]).ok();
+    assert_ne!(log_in("e", json!("pull")).code, 0, "that token is for the holder of its secret");
+    world.run(&["block", "remove", "client/ci-1"]).ok();
     log_in("e", json!("pull")).ok();
 }
 
@@ -184,6 +186,7 @@ fn a_worker_is_not_replaced_while_a_silent_manager_may_have_it() {
 fn a_compromised_manager_suspends_the_rules_until_an_admin_confirms_them() {
     let (mut group, issuer) = (Group::of_three(), Issuer::start());
     issuer.rule(&group.world, "deploy", &["--grant", "operate"]);
+    let since = next_second();
     let stolen = group.follower();
     let url = login_url(&group.world);
     let url = format!("certus://{}#{}", group.place(&group.leader()).address, url.split_once('#').unwrap().1);
@@ -196,10 +199,9 @@ fn a_compromised_manager_suspends_the_rules_until_an_admin_confirms_them() {
     let refused = log_in(world, &url, "after", &issuer.token(&json!({})));
     assert!(format!("{}{}", refused.stdout, refused.stderr).contains("suspended"));
     assert!(world.run(&["cluster", "status"]).stdout.contains("1 admission rule"));
-    let confirm = || {
-        world.run(&["admit", "confirm", "--unchanged-since", "1s", "--json"]).ok().json()["confirmed"] == 1
-    };
-    until("the rule is older than the intrusion", confirm, String::new);
+    let confirm = |since| world.line(&format!("admit confirm --unchanged-since {since} --json"));
+    assert_ne!(confirm(next_second()).code, 0, "that is after the report");
+    assert_eq!(confirm(since).ok().json()["confirmed"], 1);
     log_in(world, &url, "after", &issuer.token(&json!({}))).ok();
 }
 

@@ -142,7 +142,7 @@ impl Walk {
                 is_added.then(|| self.ledger.out.remove("admission_rule backdoor")).is_some()
             }
             Stolen(name) => {
-                let since = self.stage.next_second();
+                let since = crate::support::harness::next_second().secs();
                 let line = format!("cluster operators remove {name} --compromised");
                 let is_reported = self.command(&line, Some(name));
                 if is_reported {

@@ -246,6 +246,7 @@ fn an_unrecorded_certificate_gives_no_grant_and_can_be_revoked() {
     // No manager has seen this one.
     let revoke = ["cert", "revoke", "off/certs/worker-off/node.crt"];
     world.run(&revoke).ok();
+    assert!(world.line("block list").ok().stdout.contains("worker/off"));
     world.run(&revoke).failed(1, "CT-2214");
 }
 

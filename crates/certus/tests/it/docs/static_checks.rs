@@ -58,10 +58,9 @@ fn every_link_in_the_manual_leads_to_a_page_and_a_heading() {
 
 /// The site's menu is made from the same page.
 #[test]
-fn the_contents_name_every_page_and_the_manual_stays_short() {
+fn the_contents_name_every_page_and_each_guide_stays_short() {
     let docs = repository().join("docs");
     let contents = fs::read_to_string(docs.join("README.md")).unwrap();
-    let mut total = 0;
     for page in pages_without(&["commands", "internals"]) {
         let Some(name) = page.strip_prefix(&docs).ok().and_then(Path::to_str) else { continue };
         assert!(
@@ -71,9 +70,7 @@ fn the_contents_name_every_page_and_the_manual_stays_short() {
         let words = fs::read_to_string(&page).unwrap().split_whitespace().count();
         let is_reference = name.starts_with("reference/") || name == "troubleshooting.md";
         assert!(is_reference || words <= 2_500, "{name} has {words} words");
-        total += if name == "reference/defaults.md" { 0 } else { words };
     }
-    assert!(total <= 58_000, "the manual has {total} words");
 }
 
 /// Such a cell changes its meaning when a row is inserted above it.

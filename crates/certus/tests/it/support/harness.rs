@@ -548,3 +548,11 @@ pub(crate) fn answers(stream: &mut TcpStream) -> bool {
         && stream.read_exact(&mut answer).is_ok()
         && answer == expected.as_bytes()
 }
+
+/// Waits for a second in which nothing has happened yet, and returns it.
+pub(crate) fn next_second() -> certus_pki::UnixTime {
+    let now = certus_node::system_clock();
+    let next = now().plus(certus_pki::Lifetime::from_secs(1));
+    until("the next second", || now() >= next, String::new);
+    next
+}

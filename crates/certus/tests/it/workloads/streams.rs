@@ -89,6 +89,7 @@ fn a_suspended_rule_gives_no_certificate_until_it_is_confirmed() {
     site.run("cluster operators create --data-dir m1 --id bob --home bob").ok();
     site.run("workload allow db --on db-1 --home bob").ok();
     site.run("workload allow web --on db-1 --home bob").ok();
+    let since = crate::support::harness::next_second();
     assert!(
         site.run("cluster operators remove bob --compromised")
             .ok()
@@ -104,8 +105,8 @@ fn a_suspended_rule_gives_no_certificate_until_it_is_confirmed() {
     site.run("workload allow web --on db-1 --home eve").failed(1, "CT-2201");
     site.run("workload allow web --on db-1").ok();
     site.save("web");
-    let confirm = || site.run("workload confirm --unchanged-since 1s").ok().stdout;
-    site.until("the rule is old enough", || confirm().contains("confirmed 1 workload rule"));
+    let confirmed = site.run(&format!("workload confirm --unchanged-since {since}")).ok().stdout;
+    assert!(confirmed.contains("confirmed 1 workload rule"), "{confirmed}");
     assert_eq!(leaf(&site.save("db")).public_key.key_type(), KeyType::P384);
 }
 

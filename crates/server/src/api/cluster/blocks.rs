@@ -13,7 +13,7 @@ use tonic::Status;
 use super::Cluster;
 use crate::api::page::{cursor, page_of};
 use crate::api::{refuse, resolve_name};
-use crate::state::features::{WITHDRAWAL_FEATURES, adoption_of, use_feature};
+use crate::state::features::{WITHDRAWAL_FEATURES, adoption_of, commands_to_use, use_feature};
 
 impl Cluster {
     pub(super) fn blocks(&self, request: &v1::ListRequest) -> Result<v1::BlockList, Status> {
@@ -100,13 +100,51 @@ impl Cluster {
         Err(refuse(&why))
     }
 
-    /// Enables the feature `withdrawals` if one of `commands` would not be final without it. For a dry run it changes
-    /// nothing, and returns the commands that would enable it.
+    /// Enables the features without which one of `commands` would not be final. For a dry run it changes nothing, and
+    /// returns the commands that would enable them.
     pub(super) async fn use_withdrawals(
         &self,
         commands: &[Command],
         is_dry_run: bool,
     ) -> Result<Vec<Command>, Status> {
+        let adoption = self.use_blocks(commands, is_dry_run).await?;
+        Ok([adoption, self.use_safe_defaults(commands, is_dry_run).await?].concat())
+    }
+
+    /// Enables the feature `safe-defaults` if it changes the effects of `commands`; otherwise an upgrade can still be
+    /// undone. While a manager is older or away, a withdrawal goes on without it, and its effects name what stays open.
+    async fn use_safe_defaults(
+        &self,
+        commands: &[Command],
+        is_dry_run: bool,
+    ) -> Result<Vec<Command>, Status> {
+        let (managers, state) = (&self.context.managers, &self.context.state);
+        if state.uses(Feature::SafeDefaults).map_err(|error| refuse(&error))? {
+            return Ok(Vec::new());
+        }
+        let features = [&WITHDRAWAL_FEATURES[..], &[Feature::GrantedNames, Feature::SafeDefaults]].concat();
+        let adoption = commands_to_use(managers, &features).map_err(|error| refuse(&error))?;
+        let without = state.preview(&[&adoption[..features.len() - 1], commands].concat()).await;
+        match (without, state.preview(&[&adoption[..], commands].concat()).await) {
+            (Ok(_), Err(refused)) => return Err(refuse(&refused)),
+            (without, Ok(with)) if without.as_ref().ok() != Some(&with) => {}
+            _ => return Ok(Vec::new()),
+        }
+        let Some(adoption) = adoption_of(managers, &features, None).await.map_err(|error| refuse(&error))?
+        else {
+            return Ok(Vec::new());
+        };
+        if is_dry_run {
+            return Ok(adoption);
+        }
+        for feature in features {
+            use_feature(managers, feature).await.map_err(|error| refuse(&error))?;
+        }
+        Ok(Vec::new())
+    }
+
+    /// Enables the feature `withdrawals` if one of `commands` needs blocks.
+    async fn use_blocks(&self, commands: &[Command], is_dry_run: bool) -> Result<Vec<Command>, Status> {
         let (managers, state) = (&self.context.managers, &self.context.state);
         if state.uses(Feature::Withdrawals).map_err(|error| refuse(&error))? {
             return Ok(Vec::new());

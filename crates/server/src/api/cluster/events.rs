@@ -195,14 +195,15 @@ impl Cluster {
             return Ok([block].into_iter().chain(reports).map(Command::from).collect());
         }
         let command = self.command_of(request, by.clone())?;
+        let commands = self.planned(command.clone())?;
         let Command::LifeCycle(LifeCycleCommand::Block { target: BlockTarget::Id(node), reason, .. }) =
-            command.clone()
+            command
         else {
-            return Ok(vec![command]);
+            return Ok(commands);
         };
         let mut seen = restored::everywhere(&self.context).await.map_err(|error| refuse(&error))?.certs;
         seen.retain(|cert| cert.node == node.to_string());
-        Ok(self.with_unrecorded(vec![command], seen, reason, by).await)
+        Ok(self.with_unrecorded(commands, seen, reason, by).await)
     }
 
     fn command_of(&self, request: &v1::EventRequest, by: SpiffeId) -> Result<Command, Status> {

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use certus_ca::{
-    BlockTarget, Command, LifeCycleCommand, NodeRecord, Outcome, Reply, ServiceReply, Subject, Target,
+    BlockTarget, Command, LifeCycleCommand, NodeRecord, Outcome, Refusal, Reply, ServiceHolder, ServiceReply,
+    Subject, Target,
 };
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Feature, Reason, Serial, SpiffeId, error_code};
+use certus_pki::{Feature, Grant, Reason, Serial, SpiffeId, error_code};
 use certus_wire::{cert_id_to_wire, epoch_to_wire, v1};
 use futures_util::future::join_all;
 use tonic::Status;
@@ -17,6 +18,7 @@ use crate::api::resolve_name;
 use crate::api::resolve_name::Named;
 use crate::api::{refuse, restored};
 use crate::issuing::revocation::revoke_tokens_of;
+use crate::state::replicated_state::StateError;
 use certus_pki::{CertId, Certificate};
 
 impl Cluster {
@@ -28,15 +30,22 @@ impl Cluster {
         let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
         let commands = self.revocations(request, &by).await?;
         self.use_withdrawals(&commands, false).await?;
-        let whole_node = matches!(commands.first(), Some(Command::Revoke { target: Target::Node(_), .. }));
+        let whole_node = commands.first().and_then(node_of).cloned();
+        let is_reported = commands
+            .iter()
+            .any(|command| matches!(command, Command::LifeCycle(LifeCycleCommand::ReportOperator { .. })));
         // A command that the rules refuse is proposed all the same, for the audit record.
         let effects = self.context.state.preview(&commands).await.unwrap_or_default();
-        let mut node = None;
+        let mut node = whole_node.clone();
         let mut certs = Vec::new();
         let mut revision = 0;
         // A client that renews each hour has thousands of valid certificates. A node comes before its unrecorded ones.
         let mut replies = Vec::new();
-        for batch in commands.chunks(if whole_node { 1 } else { certus_ca::limits::STEPS_AT_ONCE }) {
+        for batch in commands.chunks(if commands.iter().any(|command| node_of(command).is_some()) {
+            1
+        } else {
+            certus_ca::limits::STEPS_AT_ONCE
+        }) {
             replies.extend(join_all(batch.iter().map(|command| self.propose(command))).await);
         }
         let done = replies.iter().filter(|reply| reply.is_ok()).count();
@@ -47,8 +56,8 @@ impl Cluster {
         for reply in replies {
             let own = match reply.map_err(partly)? {
                 Reply::Revoked { node: of, certs: revoked, revision } => {
-                    node = Some(of);
-                    certs = revoked;
+                    node.get_or_insert(of);
+                    certs.extend(revoked);
                     revision
                 }
                 Reply::AdoptedCertRevoked { cert, revision }
@@ -69,7 +78,7 @@ impl Cluster {
         self.context.metrics.revoked(certs.len());
         let named = node.as_ref().map_or_else(|| request.name.clone(), SpiffeId::to_string);
         info!(node = named, certificates = certs.len(), %reason, %by, %epoch, "revoked");
-        let node = node.filter(|_| whole_node);
+        let node = whole_node;
         let one_by_one = match &node {
             Some(node) => revoke_tokens_of(&self.context.state, node, reason, &by).await,
             None => 0,
@@ -84,6 +93,7 @@ impl Cluster {
             lists_final: without_signer.removed,
             certs: certs.into_iter().map(cert_id_to_wire).collect(),
             effects: self.effects_to_wire(&effects),
+            is_reported,
         })
     }
 
@@ -103,11 +113,33 @@ impl Cluster {
         // The revocation of a stolen key also ends the other certificates with that key.
         let ends_key = reason == Reason::KeyCompromise
             && state.uses(Feature::LifeCycle).map_err(|error| refuse(&error))?;
-        let mut keys = BTreeSet::new();
+        // It ends those of the same ACME account too.
+        let ends_account = ends_key && state.uses(Feature::SafeDefaults).map_err(|error| refuse(&error))?;
+        let (mut keys, mut accounts) = (BTreeSet::new(), BTreeSet::new());
         let services = same.services.iter().filter(|cert| keys.insert(cert.key_hash) || !ends_key);
+        let services = services.filter(|cert| match cert.holder {
+            ServiceHolder::Account { account, .. } => accounts.insert(account) || !ends_account,
+            _ => true,
+        });
         let certs = services.map(|cert| cert.cert).chain(same.adopted.iter().map(|cert| cert.cert));
         let certs = certs.chain(same.receipts.iter().map(|receipt| receipt.cert));
-        let commands: Vec<Command> = certs.map(|cert| revoke(Target::Cert(cert))).collect();
+        let mut commands: Vec<Command> = certs.map(|cert| revoke(Target::Cert(cert))).collect();
+        // The thief of a login may have the person's account, and could log in under another id.
+        let is_theft = reason == Reason::KeyCompromise && !same.logins.is_empty();
+        if is_theft && self.grant_of(by, Grant::None)? == Grant::Admin {
+            let (target, message) = (BlockTarget::address(name), String::new());
+            commands.extend(
+                self.planned(LifeCycleCommand::Block { target, reason, message, by: by.clone() }.into())?,
+            );
+            return Ok(commands);
+        }
+        for login in same.logins {
+            commands.extend(self.planned(revoke(Target::Node(login)))?);
+            // The revocation of a person covers her other ids.
+            if let Err(StateError::Refused(Refusal::AlreadyRevoked { .. })) = state.preview(&commands).await {
+                commands.pop();
+            }
+        }
         if !commands.is_empty() {
             return Ok(commands);
         }
@@ -119,11 +151,12 @@ impl Cluster {
         {
             on_record = Ok(revoke(Target::Node(node.clone())));
         }
-        let node = match &on_record {
-            Ok(Command::Revoke { target: Target::Node(node), .. }) => Some(node.to_string()),
-            Ok(Command::Revoke { .. }) => return on_record.map(|command| vec![command]),
-            _ => None,
-        };
+        let on_record =
+            on_record.and_then(|command| self.planned(command)?.pop().ok_or_else(unexpected_reply));
+        let node = on_record.as_ref().ok().and_then(node_of).map(SpiffeId::to_string);
+        if let Ok(Command::Revoke { target: Target::Cert(_), .. }) = &on_record {
+            return on_record.map(|command| vec![command]);
+        }
         let is_unknown = |node: &str| {
             node.parse().is_ok_and(|node| matches!(state.read(|view| certus_ca::node(view, &node)), Ok(None)))
         };
@@ -186,26 +219,29 @@ impl Cluster {
         commands
     }
 
+    /// Returns the commands that carry out `typed` in full. Refuses the revocation of a manager, or of a stronger operator.
+    pub(super) fn planned(&self, typed: Command) -> Result<Vec<Command>, Status> {
+        let state = &self.context.state;
+        let commands =
+            state.scan(|view| certus_ca::plan_withdrawal(view, typed)).map_err(|error| refuse(&error))?;
+        for command in &commands {
+            if let Command::Revoke { target: Target::Node(node), by, .. } = command
+                && let Some(record) =
+                    state.read(|view| certus_ca::node(view, node)).map_err(|error| refuse(&error))?
+            {
+                self.refuse_manager(node)?;
+                self.refuse_stronger(&record, by)?;
+            }
+        }
+        Ok(commands)
+    }
+
     /// Returns the main command that revokes what `request` names.
     fn revocation(&self, request: &v1::RevokeRequest, by: &SpiffeId) -> Result<Command, Status> {
         let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
         let target = match (self.find(&request.name), self.unrecorded(&request.name)) {
-            (Ok(Named::Node(node)), _) => {
-                self.refuse_manager(&node.identity)?;
-                self.refuse_stronger(&node, by)?;
-                Target::Node(node.identity)
-            }
-            (Ok(Named::Cert(cert)), _) => {
-                // Revoking a manager's newest certificate would lock the manager out.
-                let of = self.context.state.read(|view| certus_ca::node(view, &cert.node));
-                if let Some(node) =
-                    of.map_err(|error| refuse(&error))?.filter(|node| node.newest == cert.cert)
-                {
-                    self.refuse_manager(&cert.node)?;
-                    self.refuse_stronger(&node, by)?;
-                }
-                Target::Cert(cert.cert)
-            }
+            (Ok(Named::Node(node)), _) => Target::Node(node.identity),
+            (Ok(Named::Cert(cert)), _) => Target::Cert(cert.cert),
             (Ok(Named::Adopted(cert)), _) => Target::Cert(cert.cert),
             (Ok(Named::Service(cert)), _) => Target::Cert(cert.cert),
             (Err(_), Some(cert)) => return Ok(Command::RevokeUnrecorded { cert, reason, by: by.clone() }),
@@ -291,5 +327,14 @@ impl Cluster {
     /// Finds an unknown certificate that a caller presented, by its serial.
     fn unrecorded(&self, name: &str) -> Option<certus_ca::UnrecordedCert> {
         self.context.unknown_certificates.find(&name.parse().ok()?)
+    }
+}
+
+/// Returns the node that `command` revokes as a whole.
+fn node_of(command: &Command) -> Option<&SpiffeId> {
+    match command {
+        Command::Revoke { target: Target::Node(node), .. }
+        | Command::LifeCycle(LifeCycleCommand::ReportOperator { node, .. }) => Some(node),
+        _ => None,
     }
 }

@@ -62,6 +62,7 @@ impl Cluster {
                 }
                 None => LifeCycleCommand::SetRule { rule, replace: request.replace, by: by.clone() }.into(),
             };
+        self.use_withdrawals(std::slice::from_ref(&command), false).await?;
         self.propose(&command).await?;
         info!(rule = %name, %by, "an admission rule was set");
         Ok(self.rules().await?.into_iter().find(|rule| rule.name == name.as_str()).unwrap_or_default())

@@ -153,10 +153,17 @@ async fn a_stolen_key_loses_all_its_certificates() {
         let mut order = account.new_order(&NewOrder::new(&names)).await.unwrap();
         with_key.push(finish_with(&mut order, name, &key).await.unwrap());
     }
-    let other = obtain(&account, "c.apps.internal").await.unwrap();
+    let with_other_key = obtain(&account, "c.apps.internal").await.unwrap();
+    let neighbour = account_at(&cluster, cluster.manager()).await;
+    let unrelated = obtain(&neighbour, "d.apps.internal").await.unwrap();
     revoke(&cluster, &with_key[0].chain[0], Reason::KeyCompromise).await;
     let request = v1::ListCertsRequest { services: true, revoked: true, ..Default::default() };
     let revoked = cluster.operator().api().cluster(async |mut c| c.list_certs(request).await).await.unwrap();
-    assert_eq!(revoked.services.len(), 2);
-    assert!(is_asked_to_renew(&account, &with_key[1]).await && !is_asked_to_renew(&account, &other).await);
+    assert_eq!(revoked.services.len(), 3);
+    assert!(
+        is_asked_to_renew(&account, &with_key[1]).await && is_asked_to_renew(&account, &with_other_key).await
+    );
+    assert!(!is_asked_to_renew(&neighbour, &unrelated).await);
+    assert!(obtain(&account, "a.apps.internal").await.is_err(), "the thief has the account's key too");
+    obtain(&neighbour, "d.apps.internal").await.unwrap();
 }

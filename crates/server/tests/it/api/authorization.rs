@@ -175,6 +175,7 @@ fn effect(call: &str) -> Effect {
         | "Bootstrap/ReturnJournal"
         | "Node/ReturnJournal"
         | "Cluster/ReturnRevocationLists"
+        | "Cluster/RevokeFormer"
         | "Node/Renew"
         | "Node/Certify"
         | "Node/Watch" => Effect::Other,

@@ -85,7 +85,7 @@ async fn a_revoked_serial_cannot_be_renewed() {
     let node = cluster.worker("web-1").await;
     let serial = serial_of(&node).to_string();
     let reply = revoke(&cluster, &serial).await;
-    assert_eq!(reply.node, None);
+    assert_eq!(reply.node.as_deref(), Some("spiffe://prod/worker/web-1"));
     let error = node.renew_now().await.err().unwrap().explain();
     assert!(
         [error_code::PEER_REJECTED_US, error_code::RENEWAL_BARRED, error_code::REVOKED, error_code::REMOVED]

@@ -175,14 +175,6 @@ impl Stage {
         self.site.run("approve --restored --yes").ok();
     }
 
-    /// Waits for a second in which nothing has happened yet, and returns it.
-    pub(super) fn next_second(&self) -> i64 {
-        let now = || certus_node::system_clock()().secs();
-        let next = now() + 1;
-        self.site.until("the next second", || now() >= next);
-        next
-    }
-
     /// Marks all that the parties with this name hold.
     pub(super) fn withdraw(&mut self, name: &str) {
         self.held.iter_mut().for_each(|held| held.is_withdrawn |= held.names.contains(&name));
