@@ -172,8 +172,11 @@ impl CaDir {
 
     /// Returns the certificate whose files a leaf would replace.
     pub fn replaced_by(&self, leaf: &NewLeaf) -> Result<Option<Issued>, CaDirError> {
-        let Some((cert, _)) = self.files_of(leaf)? else { return Ok(None) };
-        let file = self.relative_path(&cert);
+        let file = match (&leaf.place, self.files_of(leaf)?) {
+            (Output::Container(path), _) => self.recorded_path(path),
+            (_, Some((cert, _))) => self.relative_path(&cert),
+            (_, None) => return Ok(None),
+        };
         Ok(self.inventory()?.leaves.into_iter().rev().find(|issued| issued.file == file))
     }
 

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
-use certus_cadir::{Access, CaDir, CaDirError, Inventory, Issued, NewLeaf, Origin, Secrets, Signing};
+use certus_cadir::{Access, CaDir, CaDirError, Inventory, Issued, Origin, Secrets, Signing};
 use certus_pki::key::Passphrase;
-use certus_pki::{AltName, Diagnostic, Explain, Names, Serial, UnixTime, error_code};
+use certus_pki::{Diagnostic, Explain, Serial, UnixTime, error_code};
 
 use crate::args::CaSelection;
 use crate::context::Context;
@@ -177,32 +177,6 @@ fn prompt_passphrase(what: &str) -> Result<Passphrase, Diagnostic> {
 /// Returns a file of the CA directory relative to the path that the user gave.
 pub(crate) fn relative_to_given(path: &Path, dir: &CaDir, named: &Path) -> PathBuf {
     path.strip_prefix(dir.path()).map_or_else(|_| path.to_owned(), |inside| named.join(inside))
-}
-
-/// Compares the names of a new certificate with those of the one that it replaces. Without given names it
-/// keeps the old ones, because clients use them; otherwise it notes which ones are dropped.
-pub(crate) fn keep_former_names(
-    context: &Context,
-    dir: &CaDir,
-    leaf: &mut NewLeaf,
-    keeps_names: bool,
-) -> Result<(), Diagnostic> {
-    let former = dir.replaced_by(leaf).map_err(|error| error.explain())?;
-    let Some(former) = former.filter(|former| former.role == leaf.role) else { return Ok(()) };
-    let names = former.names.iter().filter_map(|name| name.parse::<AltName>().ok());
-    let others: Vec<AltName> = names.filter(|name| !leaf.names.iter().any(|own| own == name)).collect();
-    if others.is_empty() {
-        return Ok(());
-    }
-    let shown = others.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    if keeps_names {
-        context.terminal.note(&format!("the names of the old certificate are kept: {shown}"));
-        let all = leaf.names.iter().cloned().chain(others);
-        leaf.names = Names::new(all).map_err(|error| error.explain())?;
-    } else {
-        context.terminal.note(&format!("names of the old certificate are left out: {shown}"));
-    }
-    Ok(())
 }
 
 /// Returns the record of the certificate in the file that `object` names, if it names one.

@@ -126,7 +126,7 @@ pub(crate) struct CertCheck {
 The key is copied from the request. Names are copied only if --allow-name permits them; otherwise
 the certificate has those of --san, --dns and --ip. A server certificate without any of these
 options gets the common name. The subject is copied too, unless you give one, or its common name
-would pass for a user or a host that is not among the names. A client's subject keeps only that name.
+would pass for a user or a host that is not among the names. A client's subject keeps only its common name.
 
 Examples:
   certus cert sign web.csr --role server --dns web.example.com --ca certs

@@ -1,14 +1,14 @@
 //! `certus cert issue`: creates a key and a certificate, signed by a CA in files or by the cluster.
 
+mod former;
 mod pkcs12;
 
-use certus_cadir::{CaDir, CaDirError, Existing, Layout, LeafKey, NewLeaf, Output, Role};
+use certus_cadir::{Existing, Layout, LeafKey, NewLeaf, Output, Role};
 use certus_client::home;
-use certus_pki::{
-    Certificate, Csr, Diagnostic, Explain, KeyType, Names, PrivateKey, Subject, Usage, error_code,
-};
+use certus_pki::{Csr, Diagnostic, Explain, KeyType, Names, PrivateKey, Subject, Usage, error_code};
 use serde::Serialize;
 
+use self::former::Former;
 use self::pkcs12::Pkcs12;
 use crate::args::{CertificateUse, Issue};
 use crate::commands::ca::created::{CreatedCertificate, created_leaf, created_text, note_limits, note_order};
@@ -45,30 +45,45 @@ pub(crate) async fn run(context: &Context, issue: Issue) -> Result<Exit, Diagnos
     };
     note_nameless(context, issue.role, &names);
     let subject = subject(&issue, &holder, &names)?;
-    let place = match output {
-        Some(output) if !is_same_path(output, dir.path()) => Output::Dir(output.to_owned(), holder),
+    let place = match (&container, output) {
+        (Some(container), _) => Output::Container(container.path.to_owned()),
+        (_, Some(output)) if !is_same_path(output, dir.path()) => Output::Dir(output.to_owned(), holder),
         _ => Output::Layout(holder),
     };
-    let mut leaf = NewLeaf {
+    let leaf = NewLeaf {
         role: role(issue.role),
         subject,
         names,
-        lifetime: issue.lifetime.given().unwrap_or(dir.layout().leaf_lifetime()),
-        key: LeafKey::New(issue.key_type.unwrap_or(signing.key_type())),
+        lifetime: dir.layout().leaf_lifetime(),
+        key: LeafKey::New(signing.key_type()),
         place,
         crl_urls: issue.crl_url.clone(),
         predecessor: None,
     };
+    let former = match issue.force {
+        true => Former::in_directory(&dir, &leaf, container.iter().flat_map(Pkcs12::replaced).collect()),
+        false => Ok(Former::default()),
+    };
+    let former = former.map_err(|error| error.explain())?;
+    let key_type = issue.key_type.or(former.key_type());
+    let shorter = former.lifetime().filter(|former| *former < leaf.lifetime);
+    let leaf = NewLeaf {
+        subject: former.subject(&issue, leaf.subject),
+        names: former.names(context, &issue, leaf.names)?,
+        lifetime: issue.lifetime.given().or(shorter).unwrap_or(leaf.lifetime),
+        key: key_type.map_or(leaf.key, LeafKey::New),
+        crl_urls: if leaf.crl_urls.is_empty() {
+            former.crl_urls(signing.certificate())
+        } else {
+            leaf.crl_urls
+        },
+        ..leaf
+    };
     if let Some(container) = container {
-        let made = container.issue_in_files(context, &mut dir, &signing, leaf, now)?;
+        let made = container.issue_in_files(context, &mut dir, &signing, leaf, key_type, now)?;
         let report = Report { made: vec![made] };
         context.terminal.report(&report, || created_text(&report.made));
         return Ok(Exit::Done);
-    }
-    if issue.force {
-        ca_dir::keep_former_names(context, &dir, &mut leaf, issue.names.is_empty())?;
-        keep_former_limits(&dir, signing.certificate(), &issue, &mut leaf)
-            .map_err(|error| error.explain())?;
     }
     let existing = if issue.force { Existing::Replace } else { Existing::Refuse };
     let made =
@@ -82,28 +97,6 @@ pub(crate) async fn run(context: &Context, issue: Issue) -> Result<Exit, Diagnos
     Ok(Exit::Done)
 }
 
-/// Gives `leaf` the shorter lifetime, the key type and the CRL URLs of the certificate that it replaces, unless `issue` has its own.
-fn keep_former_limits(
-    dir: &CaDir,
-    issuer: &Certificate,
-    issue: &Issue,
-    leaf: &mut NewLeaf,
-) -> Result<(), CaDirError> {
-    let Some(former) = dir.replaced_by(leaf)?.filter(|former| former.role == leaf.role) else {
-        return Ok(());
-    };
-    if issue.lifetime.given().is_none() {
-        leaf.lifetime = leaf.lifetime.min(dir.lifetime_of(&dir.inventory()?, &former));
-    }
-    let Some(former) = dir.certificate_of(&former) else { return Ok(()) };
-    leaf.key = LeafKey::New(issue.key_type.unwrap_or(former.public_key.key_type()));
-    // The CRL of another issuer would not have the new certificate.
-    if issue.crl_url.is_empty() && former.verify_signed_by(issuer) {
-        leaf.crl_urls = former.details().map(|details| details.crl_urls).unwrap_or_default();
-    }
-    Ok(())
-}
-
 /// Makes the key here, and sends only a request for it (I12).
 async fn issue_by_cluster(
     context: &Context,
@@ -112,26 +105,36 @@ async fn issue_by_cluster(
     names: Names,
 ) -> Result<Exit, Diagnostic> {
     by_cluster::refuse_ca(&issue.ca_args)?;
-    note_nameless(context, issue.role, &names);
-    let key =
-        PrivateKey::generate(issue.key_type.unwrap_or(KeyType::P256)).map_err(|error| error.explain())?;
+    let container = Pkcs12::of(context, issue)?;
+    let dir = issue.output_dir.clone().unwrap_or_default();
+    let pair = || {
+        let pair = Layout::Mesh.leaf(role(issue.role), holder).map_err(|error| error.explain())?;
+        Ok::<_, Diagnostic>((dir.join(pair.cert), dir.join(pair.key)))
+    };
+    let replaced = match &container {
+        _ if !issue.force => Vec::new(),
+        Some(container) => container.replaced(),
+        None => files::certificates(&pair()?.0).unwrap_or_default(),
+    };
+    let subject = subject(issue, holder, &names)?;
+    let former = Former::of_cluster(context, issue, &subject, &replaced).await?;
+    let key_type = issue.key_type.or(former.key_type()).unwrap_or(KeyType::P256);
+    let key = PrivateKey::generate(key_type).map_err(|error| error.explain())?;
     let order = Order {
         role: issue.role,
-        subject: subject(issue, holder, &names)?,
-        names,
-        lifetime: issue.lifetime.given(),
+        subject: former.subject(issue, subject),
+        names: former.names(context, issue, names)?,
+        lifetime: issue.lifetime.given().or(former.lifetime()),
         csr: Csr::make(&key, "certus").map_err(|error| error.explain())?,
     };
-    if let Some(container) = Pkcs12::of(context, issue)? {
+    note_nameless(context, issue.role, &order.names);
+    if let Some(container) = container {
         let (signed, made) = container.issue_by_cluster(context, order, &key).await?;
         let report = Report { made: vec![made] };
         context.terminal.report(&report, || signed.text(context, &report.made));
         return Ok(Exit::Done);
     }
-    let dir = issue.output_dir.clone().unwrap_or_default();
-    let pair = Layout::Mesh.leaf(role(issue.role), holder).map_err(|error| error.explain())?;
-    let cert_file = dir.join(pair.cert);
-    let key_file = dir.join(pair.key);
+    let (cert_file, key_file) = pair()?;
     output_file::check(&cert_file, Ending::Certificate, &[])?;
     output_file::check(&key_file, Ending::Key, &[])?;
     std::fs::create_dir_all(&dir).map_err(|error| files::cannot_write(&dir, &error))?;

@@ -97,8 +97,7 @@ fn granted_subject(
     names: &Names,
 ) -> Result<Subject, Diagnostic> {
     let granted = granted_common_name(context, sign, requested.clone(), names)?;
-    let has_no_grant = names.iter().next().is_none() && sign.allow_name.is_empty();
-    if granted != requested || has_no_grant || !usage(sign.role).client {
+    if granted != requested || !usage(sign.role).client {
         return Ok(granted);
     }
     // Servers take other attributes for a group or a user too: Kubernetes `O`, LDAP `UID`.
@@ -107,7 +106,13 @@ fn granted_subject(
     if requested.is_empty() || plain.to_string() == requested.to_string() {
         return Ok(requested);
     }
-    context.terminal.note(&format!("the requested subject {requested} is left out, because programs take its parts for a group or a user; to grant it, use --subject"));
+    if plain.is_empty() && names.is_empty() {
+        let message =
+            format!("the request's subject, {requested}, has no common name, and no name was given");
+        return Err(Diagnostic::new(error_code::NAME_NOT_ALLOWED, message)
+            .hint("give the certificate a name with --cn, or grant the whole subject with --subject"));
+    }
+    context.terminal.note(&format!("the requested subject {requested} is reduced to its name, because programs take its other parts for a group or a user; to grant them, use --subject"));
     Ok(plain)
 }
 
@@ -130,7 +135,7 @@ fn granted_common_name(
             return Err(Diagnostic::new(error_code::NAME_NOT_ALLOWED, message)
                 .hint("allow its common name with --allow-name PATTERN, or set one with --cn"));
         }
-        context.terminal.note(&format!("the subject is that of the request, {requested}; programs take its common name for a user or a host, and --cn sets another"));
+        context.terminal.note(&format!("the common name is that of the request, {common_name}; programs take it for a user or a host, and --cn sets another"));
         return Ok(requested);
     };
     // Verifiers ignore the common name of a server that has a DNS name, but libpq still compares it with an IP address.

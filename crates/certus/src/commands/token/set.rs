@@ -21,7 +21,8 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
     let add_sans = names(&set.san);
     let remove_sans = names(&set.remove_san);
     let request = v1::SetTermsRequest { add_sans, remove_sans, ..request(set.id, &set.terms) };
-    let token = context.managers().await?.set_terms(request).await;
+    let managers = context.managers().await?;
+    let token = managers.set_terms(request).await;
     let token = token.map_err(|why| explain_ranges(why, set.san.iter().chain(&set.remove_san)))?;
     context.terminal.report(&list::data(&token, format::now()), || {
         let or = |text: String, otherwise: &str| if text.is_empty() { otherwise.to_owned() } else { text };
@@ -44,6 +45,7 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
             named(&revoked.names)
         ));
     }
+    note_absent_workers(context, &managers, &set.remove_san).await?;
     for effect in &token.effects {
         let text = match &effect.outcome[..] {
             "list_cannot_grow" => FINAL_LIST.to_owned(),
@@ -53,6 +55,41 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
         text.trim().lines().for_each(|line| context.terminal.note(line));
     }
     Ok(Exit::Done)
+}
+
+/// Names the workers that cannot renew now, and have one of the `removed` names. Revoking their certificates would lock
+/// them out, which is the operator's decision.
+async fn note_absent_workers(
+    context: &Context,
+    managers: &ManagerClient,
+    removed: &[TokenName],
+) -> Result<(), Diagnostic> {
+    if removed.is_empty() {
+        return Ok(());
+    }
+    let is_removed =
+        |name: &String| name.parse().is_ok_and(|name| removed.iter().any(|own| own.permits(&name)));
+    let (mut absent, mut after) = (Vec::new(), Vec::new());
+    loop {
+        let (role, revoked, connected) = (Some("worker".to_owned()), Some(false), Some(false));
+        let request =
+            v1::ListNodesRequest { after, role, revoked, connected, without_der: true, ..Default::default() };
+        let page = managers.nodes(request).await?;
+        let with_name = page.nodes.iter().filter(|node| node.sans.iter().any(is_removed));
+        absent.extend(with_name.map(|node| format::short_node(&node.identity)));
+        after = page.next;
+        if after.is_empty() {
+            break;
+        }
+    }
+    if let Some(first) = absent.first() {
+        context.terminal.note(&format!(
+            "not connected, and valid for a removed name until they renew: {}. To lock one out now: {}",
+            named(&absent),
+            context.next_command(&format!("cert revoke {first} --reason superseded"))
+        ));
+    }
+    Ok(())
 }
 
 /// Records the terms of a token that has not been printed yet. If that fails, the token is revoked and must not be

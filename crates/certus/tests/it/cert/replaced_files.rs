@@ -45,3 +45,42 @@ fn a_replacement_keeps_the_limits_that_it_does_not_name() {
     world.line(&format!("{sign} --force")).ok();
     assert!(text("team.crt").contains("team.example.org"));
 }
+
+#[test]
+fn a_replacement_keeps_names_and_limits_with_each_ca_and_in_each_file() {
+    let world = World::new();
+    let _manager = world.manager();
+    world.line("ca init -o pki").ok();
+    world.write_secret("pass", "a passphrase for this test");
+    let leaf = |file: &str| {
+        let passphrase = certus_pki::Passphrase::new("a passphrase for this test".to_owned());
+        let contents = certus_pki::reader::read(&std::fs::read(world.path(file)).unwrap(), Some(&passphrase));
+        contents.unwrap().certificates().unwrap().into_iter().find(|one| !one.is_ca).unwrap()
+    };
+    let terms = "--subject CN=ann,O=dev --email ann@example.org --lifetime 12h --key-type p384";
+    for (ca, output, file) in [
+        ("--ca pki", "a", "a/ann.crt"),
+        ("--ca pki", "b.p12 --p12-passphrase-file pass", "b.p12"),
+        ("--cluster", "c", "c/ann.crt"),
+        ("--cluster", "d.p12 --p12-passphrase-file pass", "d.p12"),
+    ] {
+        let issue =
+            |rest: &str| world.line(&format!("cert issue --role client {ca} -o {output} {rest}")).ok();
+        issue(&format!("ann {terms}"));
+        let old = leaf(file);
+        issue("ann --force");
+        let new = leaf(file);
+        assert_ne!(new.serial, old.serial);
+        assert!(new.subject.contains("O=dev"), "{file}");
+        assert_eq!(new.details().unwrap().names, ["email:ann@example.org"], "{file}");
+        assert!(new.not_after.secs_since(new.not_before) < 86_400, "{file}");
+        assert_eq!(new.public_key.key_type(), certus_pki::KeyType::P384, "{file}");
+        if file.ends_with(".p12") {
+            issue("bob --force");
+            assert!(leaf(file).details().unwrap().names.is_empty(), "another person gets none of her names");
+        }
+    }
+    // A file from another CA grants no name.
+    world.line("cert issue --role client ann --cluster -o a --force").ok();
+    assert!(leaf("a/ann.crt").details().unwrap().names.is_empty());
+}

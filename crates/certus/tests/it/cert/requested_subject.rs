@@ -22,7 +22,11 @@ fn a_ca_in_files_signs_no_common_name_that_was_not_granted() {
     world
         .line("csr create --key bob.key --subject CN=bob@example.org,O=system:masters --output group.csr")
         .ok();
-    world.line("cert sign group.csr --role client --email bob@example.org --ca pki --output group.crt").ok();
-    let info = world.line("cert info group.crt --json").ok().json();
-    assert_eq!(info["certificates"][0]["subject"], "CN=bob@example.org");
+    for names in ["", "--email bob@example.org"] {
+        world
+            .line(&format!("cert sign group.csr --role client {names} --ca pki --output group.crt --force"))
+            .ok();
+        let info = world.line("cert info group.crt --json").ok().json();
+        assert_eq!(info["certificates"][0]["subject"], "CN=bob@example.org");
+    }
 }

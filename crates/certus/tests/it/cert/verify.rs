@@ -42,7 +42,7 @@ fn a_check_exits_with_3_and_lists_expiring_certificates() {
     world.run(&["cert", "check", "certs"]).failed_check();
     world.run(&["cert", "check", "certs/host-a/server.crt", "--within", "19d"]).ok();
     // Only the newest certificate of a file counts.
-    let again = ["cert", "issue", "--role", "server", "host-a", "--ca", "certs", "--force"];
+    let again = ["cert", "issue", "--role", "server", "host-a", "--ca", "certs", "--force", "--days", "90"];
     world.run(&again).ok();
     let said = world.run(&["cert", "check", "--ca", "certs", "--json"]).failed_check().json();
     assert_eq!(said["near"].as_array().unwrap().len(), 2, "{said}");

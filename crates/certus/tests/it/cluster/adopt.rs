@@ -77,6 +77,9 @@ fn certificates_and_clients_of_a_ca_in_files_go_on_in_a_cluster() {
 
     assert!(is_answered(&world, at, "ann.test") && is_answered(&world, at, "bob.test"), "{}", node.log());
     assert!(!is_answered(&world, at, "eve.test"), "what was revoked in files is revoked in the cluster");
+    world.shell("cp -a certs later").ok();
+    let said = world.line("cert revoke ann.test --ca later").ok();
+    assert!(said.stderr.contains("revoke there too"), "{}", said.stderr);
     // No node is called like this, and the cluster's own commands need an identity.
     let listed = world.run(&["cert", "list", "--adopted"]).ok().stdout;
     assert!(listed.contains("dns:ann.test") && listed.contains("3 certificates"), "{listed}");

@@ -60,12 +60,16 @@ fn a_removed_name_leaves_the_worker_and_its_former_certificate() {
     }
     let world = World::new();
     let _manager = world.manager();
-    world.token("fleet", &["--san", "billing.internal", "--san", "web.internal"]);
+    world.token("fleet", &["--uses", "2", "--san", "billing.internal", "--san", "web.internal"]);
+    assert_eq!(worker(&world, "off").end(), 0);
+    let is_off = || world.line("node info off --json").ok().json()["state"] != "ok";
+    until("the manager misses the worker", is_off, || world.line("node info off --json").stdout);
     let web = worker(&world, "web-1");
     world.shell(&format!("cat {WEB_1} > former.crt")).ok();
     let tokens = world.line("token list --json").ok().json();
     let token = tokens["tokens"][0]["id"].as_str().unwrap();
-    world.line(&format!("token set {token} --remove-san billing.internal")).ok();
+    let said = world.line(&format!("token set {token} --remove-san billing.internal")).ok().stderr;
+    assert!(said.contains("until they renew: off."), "{said}");
     becomes_revoked(&world, "former.crt");
     let names = openssl(&world, &format!("x509 -in {WEB_1} -noout -ext subjectAltName")).1;
     assert!(names.contains("web.internal") && !names.contains("billing"), "{names}");

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use certus_cadir::{CaDir, Existing, LeafKey, NewLeaf, Output, Signing};
+use certus_cadir::{CaDir, Existing, LeafKey, NewLeaf, Signing};
 use certus_pki::export::{Strength, identity_to_pkcs12};
 use certus_pki::inspect::AnyPrivateKey;
 use certus_pki::{
@@ -20,7 +20,7 @@ use crate::files::{self, secret};
 
 /// A PKCS#12 file that can be written.
 pub(super) struct Pkcs12<'a> {
-    path: &'a Path,
+    pub(super) path: &'a Path,
     passphrase: Passphrase,
     issue: &'a Issue,
 }
@@ -52,6 +52,12 @@ impl<'a> Pkcs12<'a> {
         Ok(Some(Pkcs12 { path, passphrase, issue }))
     }
 
+    /// Returns the certificates that the file has now, if the passphrase opens it.
+    pub(super) fn replaced(&self) -> Vec<Certificate> {
+        let contents = self.path.is_file().then(|| crate::input::contents(self.path, Some(&self.passphrase)));
+        contents.and_then(|contents| contents.ok()?.certificates().ok()).unwrap_or_default()
+    }
+
     /// Lets a CA in files sign.
     pub(super) fn issue_in_files(
         &self,
@@ -59,19 +65,15 @@ impl<'a> Pkcs12<'a> {
         dir: &mut CaDir,
         signing: &Signing,
         leaf: NewLeaf,
+        key_type: Option<KeyType>,
         now: UnixTime,
     ) -> Result<CreatedCertificate, Diagnostic> {
         let roots = dir.bundle().map_err(|error| error.explain())?;
         // Browsers and phones cannot use an Ed25519 key.
         let usual =
             Some(signing.key_type()).filter(|of_ca| *of_ca != KeyType::Ed25519).unwrap_or(KeyType::P256);
-        let key =
-            PrivateKey::generate(self.issue.key_type.unwrap_or(usual)).map_err(|error| error.explain())?;
-        let leaf = NewLeaf {
-            key: LeafKey::Theirs(key.public_key().clone()),
-            place: Output::Container(self.path.to_owned()),
-            ..leaf
-        };
+        let key = PrivateKey::generate(key_type.unwrap_or(usual)).map_err(|error| error.explain())?;
+        let leaf = NewLeaf { key: LeafKey::Theirs(key.public_key().clone()), ..leaf };
         let made = dir
             .issue(signing, vec![leaf], Existing::Refuse, now, &mut serials())
             .map_err(|error| error.explain())?;
