@@ -276,7 +276,7 @@ fn her_machine_redeems_the_code_if_the_provider_keeps_the_managers_out() {
     company.log_in("ann", &company.sso).expect("the manager tries again");
     for (status, flow) in [("302", ""), ("403", ""), ("403", "--no-browser")] {
         let log_in = |rule| {
-            company.rule(rule);
+            company.rule(&format!("--reset {rule}"));
             company.world.write("once.status", status);
             company.log_in("ann", &format!("{} {flow}", company.sso))
         };

@@ -179,7 +179,8 @@ fn a_request_cannot_add_a_user_or_a_host_by_its_common_name() {
         ("/CN=10.0.0.9", "--role server --dns printer.internal", "CN=printer.internal"),
         ("/CN=*.0.0.9", "--role server --dns printer.internal", "CN=printer.internal"),
         ("/CN=web.apps.internal", "--role client --allow-name *.apps.internal", "CN=web.apps.internal"),
-        ("/O=Example/CN=printer", "--role agent --dns printer", "CN=printer,O=Example"),
+        ("/O=Example/CN=printer", "--role server --dns printer", "CN=printer,O=Example"),
+        ("/O=Example/CN=printer", "--role agent --dns printer", "CN=printer"),
         ("/CN=postgres", "--role client --dns printer --cn ann", "CN=ann"),
     ] {
         let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout a.key";
