@@ -239,7 +239,7 @@ pub(crate) fn parse(argv: impl IntoIterator<Item = OsString>) -> Result<Cli, Par
     let expanded = parsing::alias::expanded(typed.clone());
     let has_uri = parsing::uris::check_syntax(&typed).map_err(ParseExit::Invalid)?;
     let mut tree = parsing::roles::with_other_roles(Cli::command());
-    let matches = read(tree.clone(), expanded);
+    let matches = read(&mut tree, expanded);
     if let Some(why) = matches.as_ref().ok().and_then(|matches| parsing::roles::misplaced(&tree, matches)) {
         return Err(ParseExit::Invalid(why));
     }
@@ -258,6 +258,9 @@ pub(crate) fn parse(argv: impl IntoIterator<Item = OsString>) -> Result<Cli, Par
         }
         Err(error) => error,
     };
+    if error.kind() == ErrorKind::DisplayVersion {
+        return Err(ParseExit::Requested(error.render().to_string()));
+    }
     if error.kind() == ErrorKind::ArgumentConflict
         && let Some(diagnostic) = parsing::alias::repeated_option(&typed)
     {
@@ -265,22 +268,22 @@ pub(crate) fn parse(argv: impl IntoIterator<Item = OsString>) -> Result<Cli, Par
     }
     // Help and errors show the command that was typed, not the one that its alias stands for.
     let tree = commands_and_aliases();
-    let error = read(tree.clone(), typed.clone()).err().unwrap_or(error);
-    Err(exit_of(&error, &commands_of(tree, &typed), &typed))
+    let error = read(&mut tree.clone(), typed.clone()).err().unwrap_or(error);
+    Err(exit_of(&error, &commands_of(&tree, &typed), &typed))
 }
 
-fn read(tree: clap::Command, argv: Vec<OsString>) -> Result<clap::ArgMatches, clap::Error> {
+/// Borrows the tree, because a copy costs more than the rest of most commands.
+fn read(tree: &mut clap::Command, argv: Vec<OsString>) -> Result<clap::ArgMatches, clap::Error> {
     let argv = parsing::alias::with_services(argv);
-    let argv = parsing::lenient::with_tidy_lists(&argv, &commands_of(tree.clone(), &argv));
-    parsing::lenient::without_empty_variables(tree).try_get_matches_from(argv)
+    let argv = parsing::lenient::with_tidy_lists(&argv, &commands_of(tree, &argv));
+    *tree = parsing::lenient::without_empty_variables(std::mem::take(tree));
+    tree.try_get_matches_from_mut(argv)
 }
 
 /// Converts an error of clap to the way in which the program exits.
-fn exit_of(error: &clap::Error, commands: &[clap::Command], argv: &[OsString]) -> ParseExit {
+fn exit_of(error: &clap::Error, commands: &[&clap::Command], argv: &[OsString]) -> ParseExit {
     match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
-            ParseExit::Requested(error.render().to_string())
-        }
+        ErrorKind::DisplayHelp => ParseExit::Requested(error.render().to_string()),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
             ParseExit::Incomplete(help_of(&parsing::guess::name_of(commands)))
         }
@@ -306,14 +309,14 @@ pub(crate) fn wanted_log(argv: &[OsString]) -> LogForm {
 }
 
 /// Returns the root command and each subcommand that the arguments name: for `certus cert list` three.
-fn commands_of(tree: clap::Command, argv: &[OsString]) -> Vec<clap::Command> {
+fn commands_of<'a>(tree: &'a clap::Command, argv: &[OsString]) -> Vec<&'a clap::Command> {
     let mut commands = vec![tree];
     let mut rest = argv;
     loop {
         rest = &rest[parsing::alias::command_at(rest)..];
         let below =
             commands.last().zip(rest.first()).and_then(|(command, word)| command.find_subcommand(word));
-        match below.cloned() {
+        match below {
             Some(below) => commands.push(below),
             None => return commands,
         }
@@ -374,7 +377,7 @@ fn usage_of(command: &str) -> Option<String> {
 const GIVEN_BY_ENVIRONMENT: [&str; 2] = [" --manager <ADDR>", " --home <DIR>"];
 
 /// Converts clap's error.
-fn usage_error(error: &clap::Error, commands: &[clap::Command], argv: &[OsString]) -> Diagnostic {
+fn usage_error(error: &clap::Error, commands: &[&clap::Command], argv: &[OsString]) -> Diagnostic {
     let command = &parsing::guess::name_of(commands);
     let rendered = error.render().to_string();
     let paragraph = rendered.split("\n\n").next().unwrap_or_default();

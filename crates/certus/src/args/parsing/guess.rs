@@ -55,7 +55,7 @@ const VALUES: [&str; 3] = ["client operator user admin", "worker node", "manager
 const SUGGESTIONS_MAX: usize = 4;
 
 /// Returns what the unknown option `given` may stand for: options of the last of `commands`, or a sibling that has it.
-pub(crate) fn options(given: &str, commands: &[Command]) -> Vec<String> {
+pub(crate) fn options(given: &str, commands: &[&Command]) -> Vec<String> {
     let [root, .., command] = commands else { return Vec::new() };
     let given = given.trim_start_matches('-');
     let own = shown_options(command).chain(shown_options(root).filter(|name| *name == "json"));
@@ -71,7 +71,7 @@ pub(crate) fn options(given: &str, commands: &[Command]) -> Vec<String> {
     }
     if found.is_empty() {
         let group = &commands[..commands.len() - 1];
-        let siblings = group.last().into_iter().flat_map(shown_commands);
+        let siblings = group.last().copied().into_iter().flat_map(shown_commands);
         let related = siblings.filter(|other| are_related(&COMMANDS, command.get_name(), other.get_name()));
         let having = related.filter(|other| shown_options(other).any(|name| name == given));
         found.extend(having.map(|other| format!("{} {} --{given}", name_of(group), other.get_name())));
@@ -90,7 +90,7 @@ pub(crate) fn whole_argument<'a>(reported: &'a str, argv: &'a [OsString]) -> &'a
 }
 
 /// Returns the options that the unexpected argument `given` may be the value of: `--role worker` for `worker`.
-pub(crate) fn options_of_value(given: &str, commands: &[Command]) -> Vec<String> {
+pub(crate) fn options_of_value(given: &str, commands: &[&Command]) -> Vec<String> {
     let Some(command) = commands.last() else { return Vec::new() };
     let options = || command.get_arguments().filter(|arg| !arg.is_hide_set());
     let has_value = |arg: &&Arg| arg.get_possible_values().iter().any(|value| value.get_name() == given);
@@ -110,7 +110,7 @@ pub(crate) fn values(given: &str, valid: &[String]) -> Vec<String> {
 }
 
 /// Returns what the unknown command `given`, below the last of `commands`, may stand for. The nearest commands win.
-pub(crate) fn commands(given: &str, commands: &[Command]) -> Vec<String> {
+pub(crate) fn commands(given: &str, commands: &[&Command]) -> Vec<String> {
     let (Some(root), Some(group)) = (commands.first(), commands.last()) else { return Vec::new() };
     let is_same = |command: &Command| command.get_name() == given;
     let is_related = |command: &Command| are_related(&COMMANDS, given, command.get_name());
@@ -143,8 +143,8 @@ pub(crate) fn commands(given: &str, commands: &[Command]) -> Vec<String> {
 }
 
 /// Returns the words of a command and those above it: `certus cert list`.
-pub(crate) fn name_of(commands: &[Command]) -> String {
-    commands.iter().map(Command::get_name).collect::<Vec<_>>().join(" ")
+pub(crate) fn name_of(commands: &[&Command]) -> String {
+    commands.iter().copied().map(Command::get_name).collect::<Vec<_>>().join(" ")
 }
 
 fn are_related(groups: &[&str], one: &str, other: &str) -> bool {

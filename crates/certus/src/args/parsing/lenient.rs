@@ -17,8 +17,8 @@ pub(crate) fn without_empty_variables(command: Command) -> Command {
 }
 
 /// Rewrites lists such as `a, b,` to `a,b`. `commands` are the root command and the subcommands of `argv`.
-pub(crate) fn with_tidy_lists(argv: &[OsString], commands: &[Command]) -> Vec<OsString> {
-    let args = commands.iter().flat_map(Command::get_arguments);
+pub(crate) fn with_tidy_lists(argv: &[OsString], commands: &[&Command]) -> Vec<OsString> {
+    let args = commands.iter().copied().flat_map(Command::get_arguments);
     let lists = args.filter(|arg| arg.get_value_delimiter() == Some(','));
     let names = lists.flat_map(|arg| {
         let aliases = arg.get_all_aliases().unwrap_or_default();
@@ -64,9 +64,9 @@ mod tests {
     #[test]
     fn blanks_and_empty_items_in_lists_are_ignored() {
         let root = Cli::command();
-        let token = root.find_subcommand("token").unwrap().clone();
-        let create = token.find_subcommand("create").unwrap().clone();
-        let commands = [root, token, create];
+        let token = root.find_subcommand("token").unwrap();
+        let create = token.find_subcommand("create").unwrap();
+        let commands = [&root, token, create];
         let tidy = |words: &[&str]| {
             let words: Vec<OsString> = words.iter().map(OsString::from).collect();
             let tidy = with_tidy_lists(&words, &commands);
