@@ -5,6 +5,7 @@
 //! Measures four things for each pair in every round: bulk data over 1 stream and over 16, one connection for
 //! each request of 64 bytes, and requests of 64 bytes on 16 open connections. The client and the service run
 //! in this process and are not counted. `--only tcp,bare` selects pairs; `--long` measures longer.
+//! `--against PROGRAM` adds our pairs from another build of this program.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -17,7 +18,7 @@ use crate::common;
 use crate::common::child::{self, Child};
 use crate::common::figure::Figure;
 use crate::common::foreign::Program;
-use crate::common::{Failure, authority, carriers, long, number_of, quantile, service, value_of};
+use crate::common::{Failure, authority, carriers, long, median, number_of, quantile, service, value_of};
 
 /// The number of concurrent streams or connections.
 const MANY: usize = 16;
@@ -86,6 +87,10 @@ fn pairs(dir: &Path, backend: SocketAddr) -> Result<Vec<Pair>, Failure> {
     for kind in carriers::BARE.into_iter().chain(carriers::OURS).filter(|kind| wanted(kind)) {
         let ends = carriers::pair(kind, dir, backend)?;
         pairs.push(Pair { name: kind.to_owned(), ends, rounds: Vec::new() });
+        if let Some(other) = common::other_build().filter(|_| carriers::OURS.contains(&kind)) {
+            let ends = carriers::pair_of(&other, kind, dir, backend)?;
+            pairs.push(Pair { name: format!("other-{kind}"), ends, rounds: Vec::new() });
+        }
     }
     for program in Program::ALL.into_iter().filter(|program| wanted(program.name())) {
         if program.is_here() {
@@ -123,7 +128,23 @@ async fn drive() -> Result<(), Failure> {
         }
     }
     print(&pairs);
+    print_over_other_build(&pairs);
     print_floors(&pairs)
+}
+
+/// Prints each column over that of the other build: the median of the rounds, in which the two follow each other.
+fn print_over_other_build(pairs: &[Pair]) {
+    for (ours, other) in pairs.iter().zip(&pairs[1..]).filter(|(_, next)| next.name.starts_with("other-")) {
+        print!("{:<8} over the other build:", ours.name);
+        for column in 0..Row::NAMES.len() {
+            let rounds = ours.rounds.iter().zip(&other.rounds);
+            print!(
+                "{:>6.2}",
+                median(rounds.map(|(ours, other)| ours.values()[column] / other.values()[column]))
+            );
+        }
+        println!();
+    }
 }
 
 /// Prints what bulk data would cost if TLS added nothing to the relays but its cipher.

@@ -4,7 +4,7 @@
 //! Each server is a separate process with one thread, on the first core if `taskset` is installed. One client
 //! program, bare rustls, connects to all of them in turn. It offers X25519 and AES-128 only, so that all do the
 //! same; with `--hybrid` it offers X25519MLKEM768 first to the servers that use rustls. `--long` runs more
-//! and longer rounds.
+//! and longer rounds. `--against PROGRAM` measures the proxy of another build of this program, and no third-party one.
 //!
 //! The last lines are wall time: one client at a time, from its TCP connect to the end of the response.
 
@@ -83,9 +83,15 @@ type Configs = Arc<Vec<Arc<ClientConfig>>>;
 async fn servers(dir: &Path) -> Result<Vec<Measured>, Failure> {
     let place = dir.to_str().ok_or("the temporary directory's name is not text")?;
     let backend = plain().await?;
-    let listener = |kind| Child::pinned(&["listener", kind, place, &backend.to_string()]);
-    let mut servers = vec![("bare", listener("bare")?), ("certus", listener("tcp")?)];
-    for program in Program::ALL.into_iter().filter(|program| !has("--hybrid") && program.is_here()) {
+    let listener = |program, kind| Child::pinned(program, &["listener", kind, place, &backend.to_string()]);
+    let (own, other) = (std::env::current_exe()?, common::other_build());
+    let mut servers = vec![("bare", listener(&own, "bare")?), ("certus", listener(&own, "tcp")?)];
+    if let Some(other) = &other {
+        servers.push(("other", listener(other, "tcp")?));
+    }
+    for program in
+        Program::ALL.into_iter().filter(|program| !has("--hybrid") && other.is_none() && program.is_here())
+    {
         servers.push((program.name(), program.listener(dir, backend)?));
     }
     let measured = servers.into_iter().map(|(name, server)| {
@@ -155,6 +161,7 @@ async fn drive() -> Result<(), Failure> {
         let (name, aim) = match one.name {
             "certus" => continue,
             "bare" => ("bare rustls", 1.15),
+            "other" => ("the other build", 1.05),
             "Envoy" => (one.name, 1.0),
             "stunnel" => (one.name, 0.25),
             name => (name, 0.4),

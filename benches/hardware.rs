@@ -49,7 +49,7 @@ pub(crate) fn main() -> Result<(), Failure> {
 async fn compare() -> Result<(), Failure> {
     let (dir, other_dir) = (cluster::on_disk()?, cluster::on_disk()?);
     let options = ["--issuer-key", &std::env::var(ISSUER_KEY)?];
-    let in_token = Cluster::start_with_options(dir.path(), cluster::certus()?, &options).await?;
+    let in_token = Cluster::start_with_options(dir.path(), cluster::certus()?, 1, &options).await?;
     let in_file = Cluster::start_with(other_dir.path(), cluster::certus()?).await?;
     let module = Pkcs11::new(MODULE)?;
     module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;

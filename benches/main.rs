@@ -62,7 +62,14 @@ const BENCHES: &[(&str, Bench)] = &[
 
 fn main() -> Result<(), Failure> {
     match BENCHES.iter().find(|(name, _)| *name == common::name()) {
-        Some((_, bench)) => bench(),
+        Some((_, bench)) => {
+            // The first line of a child is its address.
+            if common::child::role().is_none() {
+                let binary = std::env::var("CERTUS_BIN").map(|path| format!(", with the binary {path}"));
+                println!("profile {}{}", common::profile()?, binary.unwrap_or_default());
+            }
+            bench()
+        }
         None => {
             let names: Vec<&str> = BENCHES.iter().map(|(name, _)| *name).collect();
             Err(format!("name a benchmark after `--`: {}", names.join(", ")).into())

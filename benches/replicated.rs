@@ -1,8 +1,7 @@
 //! Issuance by one manager and by three, compared with one fsync for each certificate and with `cfssl serve`.
 //!
 //! Managers are processes of the release binary on this machine: they share one disk, and the cores with the
-//! clients. If `CERTUS_BASELINE` names another build of `certus`, one manager of
-//! each build is compared instead.
+//! clients. If `CERTUS_BASELINE` names another build of `certus`, the two builds are compared instead.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -28,7 +27,9 @@ pub(crate) fn main() -> Result<(), Failure> {
         Some(role) => runtime.block_on(serve(&role)),
 
         None => match std::env::var_os("CERTUS_BASELINE") {
-            Some(baseline) => runtime.block_on(compare_builds(baseline.into())),
+            Some(baseline) => [1, 3]
+                .into_iter()
+                .try_for_each(|managers| runtime.block_on(compare_builds(baseline.as_ref(), managers))),
             None => runtime.block_on(drive()),
         },
     }
@@ -67,9 +68,9 @@ impl Issuing {
         Ok(Issuing { cluster, channels, _dir: dir })
     }
 
-    async fn start_with(certus: PathBuf) -> Result<Issuing, Failure> {
+    async fn start_with(certus: PathBuf, managers: usize) -> Result<Issuing, Failure> {
         let dir = cluster::on_disk()?;
-        let cluster = Cluster::start_with(dir.path(), certus).await?;
+        let cluster = Cluster::start_with_options(dir.path(), certus, managers, &[]).await?;
         let channels = cluster.channels(CLIENTS).await?;
         Ok(Issuing { cluster, channels, _dir: dir })
     }
@@ -143,10 +144,16 @@ async fn drive() -> Result<(), Failure> {
     Ok(())
 }
 
-async fn compare_builds(baseline: PathBuf) -> Result<(), Failure> {
+async fn compare_builds(baseline: &Path, managers: usize) -> Result<(), Failure> {
     let rounds = if long() { 11 } else { 5 };
-    let builds = [Issuing::start_with(cluster::certus()?).await?, Issuing::start_with(baseline).await?];
-    println!("load {}; certificates a second / CPU microseconds for each", common::load());
+    let builds = [
+        Issuing::start_with(cluster::certus()?, managers).await?,
+        Issuing::start_with(baseline.into(), managers).await?,
+    ];
+    println!(
+        "load {}, managers {managers}; certificates a second / CPU microseconds for each",
+        common::load()
+    );
     println!("{:<8}{:>16}{:>16}", "round", "this build", "baseline");
     let mut ratios = Vec::new();
     for round in 0..rounds {
@@ -155,9 +162,10 @@ async fn compare_builds(baseline: PathBuf) -> Result<(), Failure> {
             figures[place] = builds[place].measure(round, Duration::from_secs(3)).await?;
         }
         print_row(&(round + 1).to_string(), &figures);
-        ratios.push(figures[0].cpu / figures[1].cpu);
+        ratios.push([figures[0].a_second / figures[1].a_second, figures[0].cpu / figures[1].cpu]);
     }
-    println!("CPU for each certificate over the baseline: {:.2}x", median(ratios.into_iter()));
+    let [rate, cpu] = [0, 1].map(|column| median(ratios.iter().map(|round| round[column])));
+    println!("over the baseline: {rate:.2}x the certificates a second, {cpu:.2}x the CPU for each");
     Ok(())
 }
 

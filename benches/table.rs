@@ -10,8 +10,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::common::Failure;
 use crate::common::child::is_installed;
+use crate::common::{self, Failure};
 
 const MANUAL: &str = "docs/internals/performance.md";
 const CHART: &str = "docs/performance.svg";
@@ -84,7 +84,7 @@ pub(crate) fn main() -> Result<(), Failure> {
     require(&PROXIES)?;
     if chosen.iter().any(|run| !OF_THE_PROXY.iter().any(|name| run.starts_with(name))) {
         require(&ISSUERS)?;
-        build_release()?;
+        build_binary()?;
     }
     let mut failed = Vec::new();
     for (number, run) in (1..).zip(&chosen) {
@@ -118,7 +118,7 @@ fn choose(names: &[String]) -> Result<Vec<&'static str>, Failure> {
 }
 
 fn check_environment() -> Result<(), Failure> {
-    if cfg!(debug_assertions) {
+    if common::profile()? == "dev" {
         return Err("the figures need a release build: cargo bench -p certus-benches -- table".into());
     }
     if let Some(variable) = OVERRIDES.iter().find(|variable| std::env::var_os(variable).is_some()) {
@@ -136,7 +136,7 @@ fn require(programs: &[&str]) -> Result<(), Failure> {
 }
 
 /// Builds the binary that the benchmarks start. `cargo bench` would leave an older one in place.
-fn build_release() -> Result<(), Failure> {
+fn build_binary() -> Result<(), Failure> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // Cargo has set these for this process. Build scripts that watch them would run again.
     for (name, _) in std::env::vars_os() {
@@ -146,11 +146,12 @@ fn build_release() -> Result<(), Failure> {
     }
     let own = std::env::current_exe()?;
     let target = own.ancestors().nth(3).ok_or("this program is not in Cargo's target directory")?;
-    let built = cargo.args(["build", "--release", "--target-dir"]).arg(target).status()?;
-    if built.success() { Ok(()) } else { Err("cargo build --release failed".into()) }
+    let profile = common::profile()?;
+    let built = cargo.args(["build", "--profile", &profile, "--target-dir"]).arg(target).status()?;
+    if built.success() { Ok(()) } else { Err(format!("cargo build --profile {profile} failed").into()) }
 }
 
-/// Describes the code that is measured, and this machine.
+/// Describes the code that is measured, its profile, and this machine.
 fn origin() -> Result<String, Failure> {
     let git = |arguments: &[&str]| {
         let output = Command::new("git").args(arguments).arg("--").args(CODE).output().ok();
@@ -163,7 +164,8 @@ fn origin() -> Result<String, Failure> {
     let cpus = std::fs::read_to_string("/proc/cpuinfo")?;
     let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split(": ").nth(1));
     let cores = std::thread::available_parallelism()?;
-    Ok(format!("Commit {commit}{changes}, {cores} cores ({})", model.unwrap_or(std::env::consts::ARCH)))
+    let (profile, model) = (common::profile()?, model.unwrap_or(std::env::consts::ARCH));
+    Ok(format!("Commit {commit}{changes}, profile `{profile}`, {cores} cores ({model})"))
 }
 
 /// Runs a benchmark, shows its output, and returns its rows.
@@ -200,7 +202,7 @@ fn write_manual(measured: &str, rows: &str, origin: &str) -> Result<(), Failure>
     // Rows after the mark are not this program's.
     let former = whole.split(END).next().unwrap_or_default();
     let origins = origins(former, measured, origin);
-    let mut text = format!("Release builds on Linux. The cores are shared with the clients.\n\n{origins}\n");
+    let mut text = format!("On Linux. The cores are shared with the clients.\n\n{origins}\n");
     for (heading, runs) in SECTIONS {
         text += &format!(
             "## {heading}\n\n| what | aim | figure | Certus itself | bench |\n|---|---|---|---|---|\n"

@@ -21,9 +21,19 @@ pub(crate) const BARE: [&str; 4] = ["relay", "bare", "bare-h2", "bare-quic"];
 
 /// A pair of child processes: the listener in front of `backend`, then the dialer, to which clients connect.
 pub(crate) fn pair(kind: &str, dir: &Path, backend: SocketAddr) -> Result<Vec<Child>, Failure> {
+    pair_of(&std::env::current_exe()?, kind, dir, backend)
+}
+
+/// The same with a given build of this program.
+pub(crate) fn pair_of(
+    program: &Path,
+    kind: &str,
+    dir: &Path,
+    backend: SocketAddr,
+) -> Result<Vec<Child>, Failure> {
     let place = dir.to_str().ok_or("the directory's name is not text")?;
-    let listener = Child::start(&["listener", kind, place, &backend.to_string()])?;
-    let dialer = Child::start(&["dialer", kind, place, &listener.address.to_string()])?;
+    let listener = Child::start_of(program, &["listener", kind, place, &backend.to_string()])?;
+    let dialer = Child::start_of(program, &["dialer", kind, place, &listener.address.to_string()])?;
     Ok(vec![listener, dialer])
 }
 

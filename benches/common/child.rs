@@ -7,6 +7,7 @@
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -65,20 +66,24 @@ pub(crate) struct Child {
 impl Child {
     /// Starts this program in another role.
     pub(crate) fn start(role: &[&str]) -> Result<Child, Failure> {
-        let program = std::env::current_exe()?;
+        Child::start_of(&std::env::current_exe()?, role)
+    }
+
+    /// The same with a given build of this program.
+    pub(crate) fn start_of(program: &Path, role: &[&str]) -> Result<Child, Failure> {
         let under = std::env::var(UNDER).unwrap_or_default();
         let mut words = under.split_whitespace();
         let command = words.next().map(|profiler| {
             let mut command = Command::new(profiler);
-            command.args(words).arg(&program);
+            command.args(words).arg(program);
             command
         });
-        Child::launch(command.unwrap_or_else(|| Command::new(&program)), role)
+        Child::launch(command.unwrap_or_else(|| Command::new(program)), role)
     }
 
     /// The same on the first core only, if `taskset` is installed.
-    pub(crate) fn pinned(role: &[&str]) -> Result<Child, Failure> {
-        Child::launch(on_first_core(std::env::current_exe()?), role)
+    pub(crate) fn pinned(program: &Path, role: &[&str]) -> Result<Child, Failure> {
+        Child::launch(on_first_core(program), role)
     }
 
     fn launch(mut command: Command, role: &[&str]) -> Result<Child, Failure> {

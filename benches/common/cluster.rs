@@ -37,7 +37,7 @@ const CAUGHT_UP: u64 = 64;
 /// The uses of one token. A benchmark creates another when they are used up.
 const TOKEN_USES: usize = 100_000;
 
-/// The release binary: `CERTUS_BIN`, or the one that `cargo build --release` made.
+/// The binary: `CERTUS_BIN`, or the one that Cargo built with the profile of this program.
 pub(crate) fn certus() -> Result<PathBuf, Failure> {
     let own = std::env::current_exe()?;
     let built = own.ancestors().nth(2).map(|dir| dir.join("certus"));
@@ -45,7 +45,7 @@ pub(crate) fn certus() -> Result<PathBuf, Failure> {
     if certus.is_file() {
         Ok(certus)
     } else {
-        Err("the release binary is missing: cargo build --release".into())
+        Err(format!("the binary is missing: cargo build --profile {}", super::profile()?).into())
     }
 }
 
@@ -111,13 +111,14 @@ impl Cluster {
 
     /// Initialises and starts a cluster of one manager with another build of `certus`.
     pub(crate) async fn start_with(dir: &Path, certus: PathBuf) -> Result<Cluster, Failure> {
-        Cluster::start_with_options(dir, certus, &[]).await
+        Cluster::start_with_options(dir, certus, 1, &[]).await
     }
 
-    /// The same, with further options for `cluster init`.
+    /// The same with `count` managers, and further options for `cluster init`.
     pub(crate) async fn start_with_options(
         dir: &Path,
         certus: PathBuf,
+        count: usize,
         options: &[&str],
     ) -> Result<Cluster, Failure> {
         let address = free_port()?;
@@ -132,7 +133,7 @@ impl Cluster {
         let operator = IdentityDir::at(dir.join("home/certs/cli")).load()?.ok_or("no operator was made")?;
         let identity = Identity::new(&operator.key, operator.chain)?;
         let mut cluster = Cluster::new(dir, certus, address, identity, Arc::new(operator.bundle))?;
-        cluster.run_all(1).await?;
+        cluster.run_all(count).await?;
         Ok(cluster)
     }
 

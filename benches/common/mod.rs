@@ -19,6 +19,7 @@ pub(crate) mod node;
 pub(crate) mod service;
 
 use std::error::Error;
+use std::path::PathBuf;
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
@@ -30,6 +31,18 @@ pub(crate) fn name() -> String {
 /// Whether the long run was selected: `cargo bench … -- --long`.
 pub(crate) fn long() -> bool {
     has("--long")
+}
+
+/// The Cargo profile of this program, which lies in `target/PROFILE/deps`.
+pub(crate) fn profile() -> Result<String, Failure> {
+    let program = std::env::current_exe()?;
+    let folder = program.ancestors().nth(2).and_then(|dir| dir.file_name()?.to_str());
+    Ok(folder.ok_or("this program is not in Cargo's target directory")?.replace("debug", "dev"))
+}
+
+/// Another build of this program, whose proxy is measured in the same run: `--against PROGRAM`.
+pub(crate) fn other_build() -> Option<PathBuf> {
+    value_of("--against").map(PathBuf::from)
 }
 
 /// Whether an option was given.
