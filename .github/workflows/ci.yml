@@ -24,7 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       # Not .ci/run: some of the programs that it installs are built for x86-64 only. Their tests are skipped.
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" CARGO_PROFILE_DEV_DEBUG=false cargo test --locked --workspace
+      - run: sudo env "PATH=$PATH" "HOME=$HOME" cargo test --locked --workspace
   # The other tests use /proc, namespaces and further loopback addresses. .ci/portability runs them on Linux.
   macos:
     runs-on: macos-15

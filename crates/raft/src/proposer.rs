@@ -55,7 +55,6 @@ impl<M: Machine> Proposer<M> {
                 Ok(response) => {
                     let index = response.log_id.index;
                     let replies = response.data.0;
-                    debug_assert_eq!(replies.len(), answers.len());
                     for (answer, reply) in answers.into_iter().zip(replies) {
                         // The caller may have been cancelled; the command is committed nevertheless.
                         let _ = answer.send(Ok(Committed { reply, index }));

@@ -21,4 +21,6 @@ pub fn blocking<T>(call: impl FnOnce() -> T) -> T {
 }
 
 /// Boxes the future of a function. The released `async` functions of `certus-node` return boxed futures.
+///
+/// Without it, each crate that awaits a function compiles it anew, with all that it awaits and spawns.
 pub use async_recursion::async_recursion as boxed;

@@ -125,6 +125,7 @@ impl Manager {
     ///
     /// # Errors
     /// Its data are missing, damaged or in use, its certificate is not usable, or the address is taken.
+    #[certus_runtime::boxed]
     pub async fn start(options: ManagerOptions) -> Result<Manager, StartError> {
         // redb panics (`unreachable`) on some damaged files. The operator needs an error with a hint instead.
         let mut starting = std::pin::pin!(Manager::start_up(options));

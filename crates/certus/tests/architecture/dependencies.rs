@@ -195,6 +195,24 @@ fn crate_name(package: &str) -> Option<&str> {
     Some(name)
 }
 
+/// The crates that `cargo test --workspace` would compile again after `cargo run`, because they get other features.
+pub(crate) fn not_shared_with_tests() -> Vec<String> {
+    let crates = |selection: &[&str]| {
+        let tree =
+            cargo(&[&["tree", "--offline", "--prefix", "none", "--format", "{p} {f}"], selection].concat());
+        let tree = String::from_utf8(tree).expect("text");
+        Vec::from_iter(tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()))
+    };
+    let of_tests = crates(&["--workspace"]);
+    let mut differing = crates(&["--edges", "no-dev"]);
+    differing.retain(|one| !of_tests.contains(one));
+    differing.sort();
+    differing.dedup();
+    let hint =
+        "tests have more features; ask for them in crates/certus/Cargo.toml and benches/Cargo.toml too";
+    differing.iter().map(|one| format!("{one}: {hint}")).collect()
+}
+
 /// The output of a cargo command.
 fn cargo(args: &[&str]) -> Vec<u8> {
     let output =

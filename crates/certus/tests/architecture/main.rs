@@ -37,6 +37,11 @@ fn versions_are_in_the_workspace_table() {
 }
 
 #[test]
+fn the_program_and_the_tests_share_their_build() {
+    report(dependencies::not_shared_with_tests());
+}
+
+#[test]
 fn every_dependency_has_an_allowed_licence() {
     report(licences::not_allowed(Tree::read()));
 }

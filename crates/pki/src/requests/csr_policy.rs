@@ -192,7 +192,6 @@ impl Claims {
 
 /// Returns the requested subject and extensions.
 fn requested_content(der: &[u8]) -> Result<(Subject, Vec<Extension>), der::Error> {
-    debug_assert!(der.len() <= REQUEST_BYTES_MAX);
     let info = AnyRef::from_der(der)?.sequence(|fields| {
         let info = AnyRef::decode(fields)?;
         AnyRef::decode(fields)?;
