@@ -110,7 +110,10 @@ fn a_refused_worker_reports_it_and_joins_again_with_a_token() {
     manager.ready(&group.world.path("m1r"));
 
     let dir = group.world.path("web-1");
-    until("the worker says that it is refused", || ready(&dir)["ready"] == false, || worker.log());
+    // It may learn that its issuer is distrusted before it learns that its renewal is refused.
+    let is_refused = || ready(&dir)["reasons"][0].to_string().contains("the managers refuse");
+    until("the worker says that it is refused", is_refused, || worker.log());
+    assert_eq!(ready(&dir)["ready"], false);
     let reason = ready(&dir)["reasons"][0].clone();
     assert_eq!(reason["code"], "CT-1106", "{reason:#}");
     assert!(reason["hint"].as_str().unwrap().contains("--id web-1 --replace"), "{reason:#}");
