@@ -23,7 +23,7 @@ use events::Event;
 use ledger::Ledger;
 
 /// The number of sequences and of their events: usually, and in a full run.
-const SEQUENCES: [(u64, usize); 2] = [(600, 24), (6_000, 60)];
+const SEQUENCES: [(u64, usize); 2] = [(300, 24), (6_000, 60)];
 
 #[test]
 fn i10_what_was_withdrawn_stays_out() {

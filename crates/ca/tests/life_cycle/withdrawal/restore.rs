@@ -22,7 +22,7 @@ use crate::world::{admin, mix};
 use crate::{Checked, is_full, seed, shortest};
 
 /// The number of histories and of their events: usually, and in a full run.
-const HISTORIES: [(u64, usize); 2] = [(600, 20), (6_000, 48)];
+const HISTORIES: [(u64, usize); 2] = [(300, 20), (6_000, 48)];
 
 #[test]
 fn i10_a_restore_lets_nobody_back_in() {

@@ -47,6 +47,13 @@ impl Event {
 #[test]
 fn planned_work_cuts_no_connection_and_invalidates_no_certificate() {
     use Event::{Finish, ReplaceManager, Rotate, SetKeyType, SetUrl, Undo};
+    walk(&[Rotate, ReplaceManager, Finish, Undo, SetUrl, SetKeyType]);
+}
+
+#[test]
+#[ignore = "takes three minutes: .ci/nightly events"]
+fn planned_work_outlasts_all_of_the_first_managers() {
+    use Event::{Finish, ReplaceManager, Rotate, SetKeyType, SetUrl, Undo};
     walk(&[ReplaceManager, Rotate, ReplaceManager, Finish, ReplaceManager, Undo, SetUrl, SetKeyType]);
 }
 
