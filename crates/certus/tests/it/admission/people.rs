@@ -3,7 +3,6 @@
 mod blocks;
 
 use std::path::Path;
-use std::process::Command;
 
 use certus_client::api::{ByRule, redeem_code};
 use certus_pki::{Explain, KeyType, Lifetime, PrivateKey, Role};
@@ -21,7 +20,7 @@ const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/admission/pr
 /// A cluster and a provider.
 struct Company {
     provider: Daemon,
-    _manager: Daemon,
+    manager: Option<Daemon>,
     world: World,
     issuer: String,
     redirect_port: String,
@@ -29,13 +28,9 @@ struct Company {
     sso: String,
 }
 
-fn node(world: &World, words: &[&str]) -> Command {
-    world.command_of("node".as_ref(), &[&[SCRIPT, TOOLS], words].concat())
-}
-
 impl Company {
     fn with(provider: &str) -> Option<Company> {
-        has_program("node").then_some(())?;
+        (has_program("node") && has_program("curl")).then_some(())?;
         if !Path::new(TOOLS).join("node_modules/oidc-provider").exists() {
             missing("oidc-provider is not installed (.ci/run --install-only)");
             return None;
@@ -46,14 +41,14 @@ impl Company {
             r#"{"ann": ["dev", "ops"], "bob": ["ops"], "max": ["ops"], "twin": ["ops"], "ann2": ["ops"], "sam": ["sre"], "eve": ["dev"]}"#,
         );
         let [own_port, redirect_port] = [port(), port()].map(|port| port.to_string());
-        let mut serve = node(&world, &["serve", &own_port, provider]);
+        let mut serve = world.command_of("node".as_ref(), &[SCRIPT, TOOLS, &own_port, provider]);
         serve.env("REDIRECT_PORT", &redirect_port);
-        let (provider, _manager) = (world.daemon_with(serve), world.manager());
+        let (provider, manager) = (world.daemon_with(serve), Some(world.manager()));
         until("the provider listens", || provider.out().contains("listening"), || provider.log());
         let sso = format!("{} --sso", login_url(&world));
         Some(Company {
             provider,
-            _manager,
+            manager,
             world,
             issuer: format!("http://127.0.0.1:{own_port}"),
             redirect_port,
@@ -67,11 +62,19 @@ impl Company {
             .ok();
     }
 
+    /// Lets the person open `link`, and returns her last page.
+    fn visit(&self, name: &str, link: &str) -> String {
+        let link: String = link.bytes().map(|byte| format!("%{byte:02x}")).collect();
+        let url = format!("{}/visit/{name}/{link}", self.issuer);
+        self.world
+            .run_with(self.world.command_of("curl".as_ref(), &["-fsS", "--noproxy", "*", &url]), "")
+            .ok()
+            .stdout
+    }
+
     /// Saves the provider's keys, and returns the option for them.
     fn keys(&self) -> String {
-        let keys =
-            self.world.run_with(node(&self.world, &["visit", &format!("{}/jwks", self.issuer), ""]), "");
-        self.world.write("keys.json", &keys.ok().stdout);
+        self.world.write("keys.json", &self.visit("", &format!("{}/jwks", self.issuer)));
         "--keys keys.json".to_owned()
     }
 
@@ -93,7 +96,7 @@ impl Company {
     }
 
     fn finish(&self, name: &str, (login, link): (Daemon, String)) -> Result<String, String> {
-        self.world.run_with(node(&self.world, &["visit", &link, name]), "").ok();
+        self.visit(name, &link);
         outcome(login)
     }
 
@@ -197,7 +200,7 @@ fn userinfo_counts_only_with_an_access_token_of_the_same_login() {
         let client = ProviderClient { issuer: issuer.clone(), id: id.into(), ..Default::default() };
         let provider = Provider::discover(client).await.unwrap();
         let login = provider.in_browser("any").await.unwrap();
-        world.run_with(node(world, &["visit", &login.url, name]), "").ok();
+        company.visit(name, &login.url);
         let manager = |code: Code| async move {
             let request = v1::RedeemCodeRequest {
                 issuer: issuer.clone(),
@@ -288,11 +291,11 @@ fn her_machine_redeems_the_code_if_the_provider_keeps_the_managers_out() {
 
 #[test]
 fn a_login_outlasts_a_restart_of_the_manager() {
-    let Some(company) = Company::with("thin") else { return };
+    let Some(mut company) = Company::with("thin") else { return };
     company.rule("--claim groups=ops");
     let (login, link) = company.begin("ann", &company.sso);
-    assert_eq!(company._manager.end(), 0);
-    company.world.run_with(node(&company.world, &["visit", &link, "ann"]), "").ok();
+    assert_eq!(company.manager.take().unwrap().end(), 0);
+    company.visit("ann", &link);
     let _manager = company.world.daemon(&["manager", "start", "--data-dir", "m1"]);
     outcome(login).unwrap();
 }
