@@ -11,8 +11,6 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use certus_node::files::IdentityDir;
@@ -20,11 +18,6 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::harness::{Daemon, Said, World, port, until};
-use crate::support::isolation;
-
-/// Two clusters at a time: more would mostly wait for elections.
-static PLACES: [Mutex<()>; 2] = [Mutex::new(()), Mutex::new(())];
-static NEXT: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns whether the longer nightly tests run.
 pub(crate) fn at_length() -> bool {
@@ -43,7 +36,7 @@ pub(crate) struct Place {
     pub(crate) daemon: Option<Daemon>,
 }
 
-/// The cluster, with exclusive use of the machine.
+/// The managers of one cluster.
 pub(crate) struct Group {
     pub(crate) places: Vec<Place>,
     pub(crate) world: World,
@@ -51,7 +44,6 @@ pub(crate) struct Group {
     pub(crate) wrap: Option<fn(&str) -> Vec<String>>,
     /// The binary of managers and workers, if it is not the one under test.
     pub(crate) binary: Option<PathBuf>,
-    _machine: MutexGuard<'static, ()>,
 }
 
 impl Group {
@@ -99,11 +91,7 @@ impl Group {
 
     /// Returns a cluster without managers.
     pub(crate) fn nobody() -> Group {
-        // First, so that another class does not start while this test waits for a place.
-        isolation::wait_for_turn();
-        let place = NEXT.fetch_add(1, Ordering::Relaxed) % PLACES.len();
-        let machine = PLACES[place].lock().unwrap_or_else(PoisonError::into_inner);
-        Group { places: Vec::new(), world: World::new(), wrap: None, binary: None, _machine: machine }
+        Group { places: Vec::new(), world: World::new(), wrap: None, binary: None }
     }
 
     /// Initialises the cluster at `address`; returns the output.

@@ -480,13 +480,15 @@ pub(crate) fn ask(data_dir: &Path, path: &str) -> String {
     answer
 }
 
-/// Waits until a condition is true.
+/// Waits until a condition is true. Looks less often the longer it waits, because many conditions run a command.
 #[track_caller]
 pub(crate) fn until(what: &str, mut so: impl FnMut() -> bool, otherwise: impl FnOnce() -> String) {
     let start = Instant::now();
     while !so() {
         assert!(start.elapsed() < DEADLINE, "never came: {what}\n{}", otherwise());
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep(
+            (start.elapsed() / 8).clamp(Duration::from_millis(10), Duration::from_millis(250)),
+        );
     }
 }
 
