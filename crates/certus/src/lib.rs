@@ -22,8 +22,8 @@ use certus_pki::{Diagnostic, error_code};
 use crate::args::ParseExit;
 use crate::output::terminal::{Exit, Terminal};
 
-/// Runs the command that the arguments of the process name.
-pub fn run() -> ExitCode {
+/// Runs the command that the arguments of the process name. `is_static` says that the C library is linked in.
+pub fn run(is_static: bool) -> ExitCode {
     certus_os::harden::process();
     let argv: Vec<_> = std::env::args_os().collect();
     output::terminal::find_secrets(&argv);
@@ -33,7 +33,7 @@ pub fn run() -> ExitCode {
     let module = std::env::var_os("CERTUS_PKCS11_MODULE").filter(|path| !path.is_empty());
     certus_hsm::configure(|settings| {
         settings.module = module.map(Into::into);
-        settings.is_static = cfg!(target_feature = "crt-static");
+        settings.is_static = is_static;
     });
     let cli = match args::parse(argv) {
         Ok(cli) => cli,
