@@ -96,7 +96,7 @@ fn first_screen() -> String {
 #[test]
 fn the_first_screen_has_the_two_commands_and_the_words_that_people_search_for() {
     let screen = first_screen();
-    let commands = ["\ncargo run --release -- dev ", "\ncargo test --workspace "];
+    let commands = ["\ncargo run -- dev ", "\ncargo test --workspace "];
     let words = [
         "certificate authority",
         "mTLS",
