@@ -101,7 +101,7 @@ fn a_trust_store_without_a_passphrase_is_read_without_one() {
     if has_program("java") && has_program("javac") {
         let source = "import javax.net.ssl.*; class T { public static void main(String[] a) throws Exception {
             var all = TrustManagerFactory.getInstance(\"PKIX\"); all.init((java.security.KeyStore) null);
-            System.out.print(((X509TrustManager) all.getTrustManagers()[0]).getAcceptedIssuers().length); } }";
+            System.out.println(((X509TrustManager) all.getTrustManagers()[0]).getAcceptedIssuers().length); } }";
         world.write("T.java", source);
         let (_, said) = asked(&world, "java", &["-Djavax.net.ssl.trustStore=t.p12", "T.java"]);
         assert_eq!(said.lines().next(), Some("1"), "{said}");

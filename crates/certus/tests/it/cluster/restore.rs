@@ -504,6 +504,8 @@ fn i10_a_block_that_returns_after_its_id_has_joined_is_enforced_or_named() {
         world.line(&format!("block add worker/{id} --wait")).ok();
     }
     assert_eq!(witness.end(), 0);
+    // A node that joins within the second of its block is revoked, whatever its token says.
+    crate::support::harness::next_second();
     let _manager = lose(&world, manager, &[]);
     for (id, more) in [("plain", &[][..]), ("replaced", &["--replace"])] {
         token_for(&world, "token", &[&["--id", id], more].concat());

@@ -153,7 +153,7 @@ fn a_rotation_that_finishes_while_the_clocks_are_a_year_ahead_locks_nobody_out()
 fn a_lone_manager_that_stops_before_it_stores_a_certificate_a_year_ahead_starts_again() {
     let Some(world) = World::with_clock() else { return };
     let manager = world.manager();
-    world.shell("cp -a m1/certs certs-before").ok();
+    manager.snapshot(&world.path("m1/certs"), &world.path("certs-before"));
     set(&world, "clock", 400 * DAY);
     world.line("cluster clock --accept --data-dir m1").ok();
     manager.wait_for_log("the manager renewed its own certificate");

@@ -68,9 +68,12 @@ fn an_issuer_that_an_offline_root_cannot_replace_is_reported_and_the_hint_leads_
 #[test]
 fn a_manager_whose_key_files_are_gone_says_so_and_makes_no_backup() {
     let world = World::new();
-    let _manager = world.manager();
+    let manager = world.manager();
     world.write_secret("pass", "correct horse");
-    world.shell("cp -a m1/manager intact").ok();
+    // A new manager makes its second issuer after it is ready.
+    let has_keys = || world.shell("ls m1/manager").stdout.matches(".issuer-key.sealed").count() == 2;
+    until("it has the keys of both issuers", has_keys, || manager.log());
+    manager.snapshot(&world.path("m1/manager"), &world.path("intact"));
     let backup = || world.line("cluster backup backup --force --data-dir m1 --passphrase-file pass").code;
     for (file, kind) in [
         ("cluster.key", "keys_damaged"),
