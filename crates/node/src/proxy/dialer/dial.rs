@@ -171,7 +171,8 @@ impl Dialer {
                 let (dialed, mut stream, counted) = opened.map_err(|why| self.count_refusal(why))?;
                 stream.counted = Some(counted);
                 let quic = dialed.connection;
-                let exporter = quic.exporter(e2e::EXPORTER_LABEL, b"");
+                let exporter =
+                    uses_e2e(&self.spec).then(|| quic.exporter(e2e::EXPORTER_LABEL, b"")).flatten();
                 (TransportStream::Quic(Box::new(stream)), exporter, quic.admission().clone())
             }
         };
@@ -311,10 +312,14 @@ impl Dialer {
         Ok((SocketStream::Tls(Box::new(tls)), admission))
     }
 
-    /// Returns the keying material that binds an end-to-end session to the TLS connection; `None` if a proxy
-    /// on the way ends TLS.
+    /// Returns the keying material that binds an end-to-end session to the TLS connection; `None` without a
+    /// session, or if a proxy on the way ends TLS.
     fn exporter(&self, outer: &SocketStream) -> Option<[u8; 32]> {
-        if self.spec.intermediary { None } else { outer.exporter(e2e::EXPORTER_LABEL) }
+        if self.spec.intermediary || !uses_e2e(&self.spec) {
+            None
+        } else {
+            outer.exporter(e2e::EXPORTER_LABEL)
+        }
     }
 
     fn check_alpn(&self, outer: &SocketStream) -> Result<(), Diagnostic> {

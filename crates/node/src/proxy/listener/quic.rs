@@ -319,9 +319,10 @@ async fn serve_stream(
     if stream.send.write_all(&0_u16.to_be_bytes()).await.is_err() {
         return;
     }
-    let exporter = quic.exporter(e2e::EXPORTER_LABEL, b"");
+    let is_e2e = kind == SEALED;
+    let exporter = is_e2e.then(|| quic.exporter(e2e::EXPORTER_LABEL, b"")).flatten();
     let tunnel = TransportStream::Quic(Box::new(stream));
-    inbound.serve(tunnel, kind == SEALED, exporter, &admission, &addresses, shutdown).await;
+    inbound.serve(tunnel, is_e2e, exporter, &admission, &addresses, shutdown).await;
 }
 
 /// Reads the first byte of a stream, and the bearer token if one follows.

@@ -62,10 +62,10 @@ impl ConnectionHandler for Inbound {
                     let tunnel = TransportStream::Tcp(outer);
                     return self.relay(tunnel, backend, &admission, &addresses, &shutdown).await;
                 }
-                let exporter = outer.exporter(e2e::EXPORTER_LABEL);
                 // Without TLS here there is no ALPN, so a session is expected.
                 let expects_e2e = self.spec.plaintext && self.spec.e2e == E2e::Auto;
                 let is_e2e = expects_e2e || outer.alpn() == Some(ALPN_E2E);
+                let exporter = is_e2e.then(|| outer.exporter(e2e::EXPORTER_LABEL)).flatten();
                 let tunnel = TransportStream::Tcp(outer);
                 self.serve(tunnel, is_e2e, exporter, &admission, &addresses, &shutdown).await;
             }
