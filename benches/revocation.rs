@@ -42,7 +42,7 @@ async fn drive() -> Result<(), Failure> {
     let dir = cluster::on_disk()?;
     let dir = dir.path();
     let cluster = Cluster::start_public(dir, 1).await?;
-    succeeds(certus(dir, "cluster operator --data-dir m1 --id revoker --force")?.status()?)?;
+    succeeds(certus(dir, "cluster operators create --data-dir m1 --id revoker --force")?.status()?)?;
     let _worker = publish(dir, &cluster).await?;
     let nginx = Nginx::start(dir, &cluster)?;
     println!("load {}, {rounds} rounds", common::load());

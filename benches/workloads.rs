@@ -33,7 +33,7 @@ async fn drive() -> Result<(), Failure> {
     let dir = cluster::on_disk()?;
     let dir = dir.path();
     let cluster = Cluster::start(dir, 1).await?;
-    run(dir, "cluster operator --data-dir m1 --id rotator --force")?;
+    run(dir, "cluster operators create --data-dir m1 --id rotator --force")?;
     // A worker slows down if one certificate is replaced again and again, so each round has its own workload.
     let sockets = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir()?;
     let socket = |round: usize| sockets.path().join(round.to_string()).join("api.sock");

@@ -7,19 +7,13 @@ use std::error::Error;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use certus_cadir::{Access, CaDir, Existing, Layout, LeafKey, NewAuthority, NewLeaf, Output, Role, Secrets};
-use certus_pki::{KeyType, Lifetime, NameConstraints, Names, PrivateKey, Serial, Signer, UnixTime};
+use certus_cadir::{Access, CaDir, Existing, Layout, LeafKey, NewAuthority, NewLeaf, Role, Secrets};
+use certus_pki::{KeyType, Lifetime, Names, PrivateKey, Serial, Signer, UnixTime};
 
 /// Creates a CA, and saves it as `ca.crt` and `ca.key` in `path`.
 pub fn save(path: &Path, now: UnixTime) -> Result<(), Box<dyn Error>> {
-    let root = NewAuthority {
-        place: None,
-        subject: "CN=Example Root".parse()?,
-        key_type: KeyType::P384,
-        lifetime: Lifetime::from_days(3650),
-        path_len: Some(0),
-        constraints: NameConstraints::default(),
-    };
+    let root = NewAuthority::new("CN=Example Root".parse()?, KeyType::P384, Lifetime::from_days(3650));
+    let root = NewAuthority { path_len: Some(0), ..root };
     let mut dir = CaDir::make(path, Layout::Mesh)?;
     dir.init(&root, None, &Secrets::default(), false, now, &mut random_serial)?;
     Ok(())
@@ -27,16 +21,8 @@ pub fn save(path: &Path, now: UnixTime) -> Result<(), Box<dyn Error>> {
 
 /// Loads the CA, and returns a certificate for `key` as PEM. The CA records it.
 pub fn load_and_issue(path: &Path, key: &PrivateKey, now: UnixTime) -> Result<String, Box<dyn Error>> {
-    let leaf = NewLeaf {
-        role: Role::Agent,
-        subject: "CN=web".parse()?,
-        names: Names::new(["web.example.com".parse()?])?,
-        lifetime: Lifetime::from_days(90),
-        key: LeafKey::Theirs(key.public_key().clone()),
-        place: Output::Nowhere,
-        crl_urls: Vec::new(),
-        predecessor: None,
-    };
+    let (names, key) = (Names::new(["web.example.com".parse()?])?, LeafKey::Theirs(key.public_key().clone()));
+    let leaf = NewLeaf::new(Role::Agent, "CN=web".parse()?, names, Lifetime::from_days(90), key);
     let mut dir = CaDir::open(path, Access::Change)?;
     let signing = dir.signing(&Secrets::default(), now)?;
     let issued = dir.issue(&signing, vec![leaf], Existing::Refuse, now, &mut random_serial)?;

@@ -109,7 +109,8 @@ impl Authority {
             sans: vec!["localhost".parse()?],
             validity,
         };
-        let leaf = self.issuer.sign_leaf(&plan, serial(), &self.issuer_key)?;
+        let leaf =
+            self.issuer.sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial(), &self.issuer_key)?;
         Ok(vec![leaf, self.issuer.certificate().der.clone()])
     }
 

@@ -248,7 +248,7 @@ impl Cluster {
     pub(crate) async fn managers(&self) -> Result<Vec<v1::Manager>, Failure> {
         for member in self.members.iter().filter(|member| member.process.is_some()) {
             let Ok(channel) = self.channel(member.address).await else { continue };
-            let reply = ClusterClient::new(channel).list_managers(v1::ListManagersRequest {}).await;
+            let reply = ClusterClient::new(channel).list_managers(v1::ListManagersRequest::default()).await;
             let Ok(reply) = reply else { continue };
             let managers = reply.into_inner().managers;
             // Only the leader knows the progress of each manager.

@@ -139,7 +139,7 @@ impl Filler {
         let mut serial = [0; 16];
         serial.copy_from_slice(&digest.as_bytes()[..16]);
         serial[0] &= 0x7f;
-        let der = self.issuer.sign_leaf_as(
+        let der = self.issuer.sign_leaf(
             certus_pki::NodeSubject::RoleAndId,
             &plan,
             Serial::from_random(serial),

@@ -2,7 +2,7 @@
 name: certus
 
 x-certus: &certus
-  image: localhost/certus:0.1.0
+  image: localhost/certus:0.2.0
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]

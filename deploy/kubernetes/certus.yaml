@@ -8,7 +8,7 @@ metadata:
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   podSelector:
     matchLabels:
@@ -38,7 +38,7 @@ metadata:
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   maxUnavailable: 1
   # A manager that is not ready protects nothing: it may be evicted.
@@ -56,7 +56,7 @@ metadata:
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 automountServiceAccountToken: false
 ---
 # In this Secret the managers find each other. Keep it as long as the volumes: without it, a manager that has lost its volume
@@ -69,7 +69,7 @@ metadata:
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
   annotations:
     helm.sh/resource-policy: keep
 type: Opaque
@@ -83,7 +83,7 @@ metadata:
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 type: Opaque
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -93,7 +93,7 @@ metadata:
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 rules:
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]
@@ -106,7 +106,7 @@ metadata:
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -125,7 +125,7 @@ metadata:
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 rules:
   - apiGroups:
       - ""
@@ -147,7 +147,7 @@ metadata:
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -166,7 +166,7 @@ metadata:
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   type: ClusterIP
   selector:
@@ -191,7 +191,7 @@ metadata:
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -216,7 +216,7 @@ metadata:
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   serviceName: certus-peers
   replicas: 3
@@ -235,7 +235,7 @@ spec:
       labels:
         app.kubernetes.io/name: certus
         app.kubernetes.io/instance: certus
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.2.0"
     spec:
       serviceAccountName: certus
       # For the Secrets, and for the keys that verify the service accounts of workers.
@@ -268,7 +268,7 @@ spec:
               app.kubernetes.io/instance: certus
       containers:
         - name: manager
-          image: localhost/certus:0.1.0
+          image: localhost/certus:0.2.0
           imagePullPolicy: IfNotPresent
           args:
             - kubernetes

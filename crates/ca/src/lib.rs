@@ -33,9 +33,9 @@ pub use command::{
 };
 pub use decide::{Decision, Write, apply, apply_from, decide, names_of_token};
 pub use life_cycle::{
-    Acceptance, Circumstances, Effect, Effects, Notice, OLDER_RELOADS_WITHIN, Outcome, Outstanding, Presence,
-    RenewReason, Standing, Standings, Step, Subject, Usage, checklist, dependents_to_renew, finish_waits_for,
-    next_steps, outstanding, preview, standing, steps_after_renewal,
+    Acceptance, Circumstances, Effect, Effects, Notice, Outcome, Outstanding, Presence, RenewReason,
+    Standing, Standings, Step, Subject, Usage, checklist, dependents_to_renew, finish_waits_for, next_steps,
+    outstanding, preview, standing, steps_after_renewal,
 };
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use matching::{
@@ -64,25 +64,23 @@ pub use read::{
     after_audit_record, audit, audit_end, audit_hash, before_last, bundle, bundle_at, cert, certs,
     certs_by_serial, certs_like, cluster, deltas_since, due, epoch, features, find_adopted_certs, find_node,
     had_expired, is_forgotten, issuer, issuer_chain, issuers, last_backup, last_certs, latest_cert,
-    listing_cas, live_certs, manager, managers, node, nodes, outdated_tokens, policy, public_url,
-    recovery_window, restored_copy, revision, revocation, root, root_place, root_rotation, roots,
-    roots_changed_since, signing_root, state_hash, successor, token, tokens, tokens_before_revocation,
-    untrusted_adopted_issuers, was_ahead_of, webhook,
+    listing_cas, live_certs, manager, managers, node, nodes, policy, public_url, recovery_window,
+    restored_copy, revision, revocation, root, root_place, root_rotation, roots, roots_changed_since,
+    signing_root, state_hash, successor, token, tokens, untrusted_adopted_issuers, was_ahead_of, webhook,
 };
 pub use read::{Inheritance, inheritance};
+pub use read::{
+    NEWEST_STORE_FORMAT, addresses, block, blocks, blocks_on, claims_with_address, clients_with_address,
+    dependents_end, has_lost_id, has_lost_right, is_stolen, last_absence, last_cert_of, last_shown,
+    name_sources, required_claims, rule_without_complete_logins, store_format, unmatched_addresses,
+};
 pub use read::{
     ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,
     proven_by, service_account, service_account_by_key, service_accounts, service_cert,
     service_cert_of_order, service_certs, service_certs_called, service_certs_with_address, service_issuer,
     service_issuers, service_successor, service_token, service_tokens, token_names, token_options,
 };
-pub use read::{
-    addresses, begins_withdrawals, block, blocks, blocks_on, claims_with_address, clients_with_address,
-    dependents_end, has_lost_id, has_lost_right, has_mixed_suspensions, is_blocked_by_record, is_stolen,
-    last_absence, last_cert_of, last_shown, name_sources, required_claims, rule_without_complete_logins,
-    unmatched_addresses,
-};
-pub use read::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
+pub use read::{admission, admission_rule, admission_rules, admitted, is_transient};
 pub use read::{bare_id_certs, ends_urls, has_mixed_subjects, node_subject, subject_of, uses};
 pub use record::{
     Absence, AddressClaims, Block, BlockTarget, Cause, Incident, LoginClient, NameSource, Suspendable,

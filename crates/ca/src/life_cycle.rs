@@ -22,7 +22,7 @@ mod wording;
 
 pub use checklist::{Circumstances, Step, checklist};
 pub use effects::preview;
-pub use finishing::{OLDER_RELOADS_WITHIN, Usage, finish_waits_for};
+pub use finishing::{Usage, finish_waits_for};
 pub use outstanding::{Outstanding, outstanding};
 pub use report::{Effect, Effects, Outcome, Subject};
 pub use standing::{Acceptance, Notice, RenewReason, Standing, Standings, dependents_to_renew, standing};

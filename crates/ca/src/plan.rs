@@ -16,6 +16,7 @@ use certus_pki::{CertId, Grant, LeafPlan, NodeId, PublicKey, Role, San, SpiffeId
 use crate::command::{IssueDecision, JoinRequest, RenewRequest};
 use crate::limits::CERTS_PER_NODE_MAX;
 use crate::read;
+use crate::read::replay;
 use crate::record::{Block, BlockTarget, CertRecord, ClusterState, NodeRecord, NodeState, TokenRecord};
 use crate::refusal::{Refusal, RenewalDenied, RuleRefusal, ServiceRefusal};
 use crate::store::{StoreError, Table, View};
@@ -161,7 +162,7 @@ pub(crate) fn join(
         .into());
     }
     let holder = read::node(view, &node)?;
-    let is_free = holder.is_none() || (cluster.life_cycle.is_some() && read::is_forgotten(view, &node)?);
+    let is_free = holder.is_none() || (replay::has_life_cycle(cluster) && read::is_forgotten(view, &node)?);
     let origin = read::origin(view, &token.token)?;
     let ends = read::block(view, &BlockTarget::Id(node.clone()))?;
     if let Some(block) = &ends
@@ -211,7 +212,7 @@ fn renew_with_proof(
     let deny = |why| Refusal::RenewalRefused { node: request.node.clone(), why };
     if let NodeState::Revoked { at, reason } = node.state {
         // A forgotten worker was not revoked by an operator, so it may request approval.
-        if cluster.life_cycle.is_some()
+        if replay::has_life_cycle(cluster)
             && read::is_forgotten(view, &node.identity)?
             && let Some(newest) = read::cert(view, &node.newest)?.filter(|newest| newest.revoked.is_none())
         {
@@ -248,7 +249,7 @@ fn renew_with_proof(
         return Err(deny(RenewalDenied::KeyReused).into());
     }
     check_key_not_revoked(view, &request.node, &request.public_key)?;
-    if cluster.life_cycle.is_some() {
+    if replay::has_life_cycle(cluster) {
         check_expired_is_newest(view, &node, &request.from, at)?;
     }
     if node.window_count >= CERTS_PER_NODE_MAX && !window_is_over(&node, cluster, at) {

@@ -17,14 +17,16 @@ mod inheritance;
 mod issuers;
 pub mod journal;
 mod list;
-pub(crate) mod page;
+pub(crate) mod migration;
+mod page;
 mod population;
+pub(crate) mod replay;
 mod service;
 mod subjects;
 
 pub use crate::record::Credential;
 pub(crate) use admission::blocked_clients;
-pub use admission::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
+pub use admission::{admission, admission_rule, admission_rules, admitted, is_transient};
 pub use adopted::{
     adopted_ca, adopted_cert, adopted_certs, adopted_issuer, adopted_issuers, find_adopted_certs,
     untrusted_adopted_issuers,
@@ -39,11 +41,8 @@ pub use blocks::by_address::{
 };
 pub(crate) use blocks::user_names::{absences, all_absences, login_rules};
 pub use blocks::user_names::{last_absence, name_sources};
-pub use blocks::{block, blocks, blocks_on, has_lost_id, is_blocked_by_record, is_stolen, last_cert_of};
-pub(crate) use blocks::{
-    blocks_on_siblings, blocks_on_subject, covered_nodes, implied_blocks, last_admission, new_block,
-    replaced_after_theft,
-};
+pub use blocks::{block, blocks, blocks_on, has_lost_id, is_stolen, last_cert_of};
+pub(crate) use blocks::{blocks_on_siblings, blocks_on_subject, covered_nodes, last_admission, new_block};
 pub use checklist::ends_urls;
 pub(crate) use checklist::open_tasks;
 pub(crate) use clock::{earliest_record_of, is_from_future};
@@ -60,10 +59,7 @@ pub(crate) use crl::{
 pub(crate) use dependents::{active_parent, dependent_ids, dependents, workload_permit};
 pub use dependents::{dependents_end, has_lost_right, workload_rules};
 pub use holder::{Successor, successor};
-pub use incidents::has_mixed_suspensions;
-pub(crate) use incidents::{
-    confirmed_incidents, implied_incidents, incidents, is_stolen_account, open_incidents, suspensions,
-};
+pub(crate) use incidents::{confirmed_incidents, incidents, is_stolen_account, open_incidents, suspensions};
 pub use inheritance::{Inheritance, inheritance};
 pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, unrecorded_distrusted};
 pub(crate) use issuers::{
@@ -73,6 +69,7 @@ pub use list::{
     CertFilter, CertOrder, NodeFilter, active_nodes, after_audit_record, audit, audit_end, audit_hash,
     before_last, certs, certs_by_serial, certs_like, due, find_node, nodes, tokens,
 };
+pub(crate) use migration::{implied_blocks, implied_incidents, replaced_after_theft};
 pub use page::{Cursor, Page};
 pub use population::{
     Holder, HolderKind, active_of_role, holders, holders_except_nodes, live_service_certs, node_holder,
@@ -100,8 +97,8 @@ use crate::format::Document;
 use crate::limits::CHUNK;
 use crate::record::meta::{ClusterConstants, Counters, FeaturesInUse};
 use crate::record::{
-    AuditRecord, CertRecord, ClusterState, Compromise, IssuerRecord, ManagerRecord, NodeRecord, NodeState,
-    Policy, PublicUrls, RootPlace, RootRecord, RootRotation, Since, TokenRecord, Webhook,
+    AuditRecord, CertRecord, ClusterState, Compromise, IssuerRecord, ManagerRecord, NodeRecord, Policy,
+    PublicUrls, RootPlace, RootRecord, RootRotation, Since, TokenRecord, Webhook,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -153,11 +150,14 @@ pub fn features(view: &dyn View) -> Result<Vec<String>, StoreError> {
     Ok(in_use.map(|in_use| in_use.names).unwrap_or_default())
 }
 
-/// Returns true if this row takes the feature `withdrawals` into use. Older versions must not open its store.
-pub fn begins_withdrawals(table: Table, key: &[u8], value: &[u8]) -> bool {
-    table == Table::Meta
-        && key == META_FEATURES
-        && decode::<FeaturesInUse>(table, value).is_ok_and(|row| row.version() == FeaturesInUse::VERSION)
+/// The newest format of a store that this version reads.
+pub const NEWEST_STORE_FORMAT: u64 = FeaturesInUse::VERSION as u64 + 1;
+
+/// Returns the format that a store with this row needs, if the row enables a feature that older versions must not meet.
+pub fn store_format(table: Table, key: &[u8], value: &[u8]) -> Option<u64> {
+    let row =
+        (table == Table::Meta && key == META_FEATURES).then(|| decode::<FeaturesInUse>(table, value))?;
+    Some(row.ok()?.version()).filter(|version| *version > 1).map(|version| u64::from(version) + 1)
 }
 
 /// Returns the time of the last backup, if one is on record.
@@ -185,7 +185,7 @@ pub fn recovery_window(view: &dyn View, role: Role) -> Result<Option<Lifetime>, 
     Ok(match role {
         // All managers may have been off at once, and nobody else could renew them.
         Role::Manager => None,
-        Role::Worker if uses(view, Feature::ClusterPolicy)? => Some(policy(view)?.recover_within),
+        Role::Worker if replay::has(view, Feature::ClusterPolicy)? => Some(policy(view)?.recover_within),
         Role::Worker | Role::Client => Some(Lifetime::from_secs(0)),
     })
 }
@@ -235,9 +235,9 @@ pub(crate) fn revocations_from(
         revoked.extend((revocation.not_after >= from).then_some(revocation));
         Ok(true)
     };
-    match cluster.life_cycle {
-        Some(_) => walk_meta(view, META_REVOCATION, &key::time(from), add)?,
-        None => walk(view, Table::Revoked, Bound::Unbounded, Bound::Unbounded, CHUNK, add)?,
+    match replay::has_life_cycle(cluster) {
+        true => walk_meta(view, META_REVOCATION, &key::time(from), add)?,
+        false => walk(view, Table::Revoked, Bound::Unbounded, Bound::Unbounded, CHUNK, add)?,
     }
     Ok(revoked)
 }
@@ -385,39 +385,6 @@ pub fn token(view: &dyn View, id: &TokenId) -> Result<Option<TokenRecord>, Store
     get(view, Table::Tokens, &key::token(id))
 }
 
-/// Returns the open tokens for `node` that were created before it was revoked. Empty if the node is active.
-///
-/// They must not admit it again. Without the feature `life-cycle`, its revocation leaves them open, and each needs a
-/// [`Command::RevokeToken`](crate::Command::RevokeToken).
-pub fn tokens_before_revocation(
-    view: &dyn View,
-    node: &NodeRecord,
-    now: UnixTime,
-) -> Result<Vec<TokenId>, StoreError> {
-    let NodeState::Revoked { at: revoked_at, .. } = node.state else { return Ok(Vec::new()) };
-    let before = |token| match token {
-        AnyToken::Node(token) if token.created_at <= revoked_at && token.names(&node.identity) => {
-            Some(token.token)
-        }
-        _ => None,
-    };
-    Ok(open_tokens(view, now)?.into_iter().filter_map(before).collect())
-}
-
-/// Returns the open tokens for nodes that [`plan_join`](crate::plan_join) refuses, because their creator has
-/// lost the grant or their node was revoked.
-pub fn outdated_tokens(view: &dyn View, now: UnixTime) -> Result<Vec<TokenId>, StoreError> {
-    let mut outdated = Vec::new();
-    for token in open_tokens(view, now)? {
-        if let Credential::Token(id) = token.credential()
-            && token.withdrawn_since(view)?.is_some()
-        {
-            outdated.push(id);
-        }
-    }
-    Ok(outdated)
-}
-
 /// Returns the issuer with this key.
 pub fn issuer(view: &dyn View, key_hash: &Sha256) -> Result<Option<IssuerRecord>, StoreError> {
     get(view, Table::Issuers, key_hash.as_bytes())
@@ -483,9 +450,9 @@ pub fn state_hash(view: &dyn View) -> Result<Sha256, StoreError> {
 /// Returns the node's certificates that are neither revoked nor expired at `at`, oldest first.
 pub fn live_certs(view: &dyn View, identity: &SpiffeId, at: UnixTime) -> Result<Vec<CertRecord>, StoreError> {
     let Some(cluster) = cluster(view)? else { return Ok(Vec::new()) };
-    let lifetime = match cluster.life_cycle {
-        Some(_) => cluster.longest_lifetime(),
-        None => cluster.lifetime_of(identity.role),
+    let lifetime = match replay::has_life_cycle(&cluster) {
+        true => cluster.longest_lifetime(),
+        false => cluster.lifetime_of(identity.role),
     };
     let since = at.minus(lifetime).minus(crate::limits::PLAN_TOLERANCE);
     let from = key::by_node_from(identity, since);

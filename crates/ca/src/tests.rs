@@ -1,8 +1,8 @@
 //! An in-memory cluster for this crate's tests: fixed times, sequential serials, real certificates.
 
 use certus_pki::{
-    CaPlan, CertId, ClusterName, Directive, Grant, Issuer, KeyType, Lifetime, NodeId, PrivateKey, Reason,
-    Role, Serial, Sha256, Signer, SpiffeId, TokenId, UnixTime, Validity, defaults,
+    CaPlan, CertId, ClusterName, Directive, Feature, Grant, Issuer, KeyType, Lifetime, NodeId, NodeSubject,
+    PrivateKey, Reason, Role, Serial, Sha256, Signer, SpiffeId, TokenId, UnixTime, Validity, defaults,
 };
 
 use crate::store::MemStore;
@@ -70,8 +70,25 @@ pub(crate) fn settings() -> Settings {
 }
 
 impl World {
-    /// A cluster, initialised at [`START`].
+    /// A cluster with all features, initialised at [`START`].
     pub(crate) fn initialised() -> World {
+        let mut world = World::empty();
+        let genesis = world.genesis_as(NodeSubject::RoleAndId, settings());
+        world.apply(&genesis).unwrap();
+        world.use_features(Feature::KNOWN);
+        world
+    }
+
+    pub(crate) fn use_features(&mut self, features: &[Feature]) {
+        let members = Vec::from_iter(crate::managers(&self.store).unwrap().iter().map(|one| one.member));
+        for feature in features.iter().map(|feature| feature.name().to_owned()) {
+            self.apply(&Command::UseFeature { feature, members: members.clone(), by: manager("m1") })
+                .unwrap();
+        }
+    }
+
+    /// A cluster of 28845a9, which has no features: for tests of replay and migration.
+    pub(crate) fn without_features() -> World {
         let mut world = World::empty();
         let genesis = world.genesis(settings());
         world.apply(&genesis).unwrap();
@@ -91,10 +108,14 @@ impl World {
     }
 
     pub(crate) fn genesis(&mut self, settings: Settings) -> Command {
+        self.genesis_as(NodeSubject::Id, settings)
+    }
+
+    fn genesis_as(&mut self, form: NodeSubject, settings: Settings) -> Command {
         let mut leaf = |identity: SpiffeId| {
             let plan = settings.plan(identity, key().public_key().clone(), Vec::new(), self.now);
             let serial = self.serial();
-            self.issuer.sign_leaf(&plan, serial, &self.issuer_key).unwrap()
+            self.issuer.sign_leaf(form, &plan, serial, &self.issuer_key).unwrap()
         };
         let manager_der = leaf(identity(Role::Manager, "m1"));
         let operator_der = leaf(operator());
@@ -170,7 +191,7 @@ impl World {
             IssueDecision::New(plan) => {
                 let serial = self.serial();
                 let form = crate::node_subject(&self.store).unwrap();
-                self.issuer.sign_leaf_as(form, &plan, serial, &self.issuer_key).unwrap()
+                self.issuer.sign_leaf(form, &plan, serial, &self.issuer_key).unwrap()
             }
             IssueDecision::Existing { der } => der,
         }
@@ -239,8 +260,13 @@ impl World {
         self.join_manager(token);
         let (issuer, key) = self.fresh_issuer("m2");
         let registration = self.registration("m2", &issuer);
-        self.apply(&Command::RegisterManager(registration)).unwrap();
+        self.register(registration).unwrap();
         (manager("m2"), issuer, key)
+    }
+
+    pub(crate) fn register(&mut self, registration: RegisterManager) -> Result<Reply, Refusal> {
+        let features = crate::features(&self.store).unwrap();
+        self.apply(&Command::RegisterManagerWithFeatures { registration, features })
     }
 
     /// Joins the node `m2` of role manager, without registering it.

@@ -38,6 +38,21 @@ pub struct NewAuthority {
     pub constraints: NameConstraints,
 }
 
+impl NewAuthority {
+    /// Returns the parameters of a CA without constraints. Change others with `..NewAuthority::new(…)`: that still
+    /// compiles when a field is added.
+    pub fn new(subject: Subject, key_type: KeyType, lifetime: Lifetime) -> NewAuthority {
+        NewAuthority {
+            subject,
+            key_type,
+            place: None,
+            lifetime,
+            path_len: None,
+            constraints: NameConstraints::default(),
+        }
+    }
+}
+
 /// A new CA.
 pub struct MadeAuthority {
     /// The CA's certificate.

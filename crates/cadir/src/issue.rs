@@ -42,6 +42,22 @@ pub struct NewLeaf {
     pub predecessor: Option<Predecessor>,
 }
 
+impl NewLeaf {
+    /// Returns the parameters of a first certificate that is written to no file. Change others with `..NewLeaf::new(…)`.
+    pub fn new(role: Role, subject: Subject, names: Names, lifetime: Lifetime, key: LeafKey) -> NewLeaf {
+        NewLeaf {
+            role,
+            subject,
+            names,
+            lifetime,
+            key,
+            place: Output::Nowhere,
+            crl_urls: Vec::new(),
+            predecessor: None,
+        }
+    }
+}
+
 /// The properties that a renewed leaf inherits from the previous certificate.
 pub struct Predecessor {
     /// The certificate's extensions.

@@ -89,9 +89,6 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
             cluster::operators::run(context, operators).await
         }
         Command::Cluster(ClusterCommand::Set(set)) => cluster::policy::run(context, set).await,
-        Command::Cluster(ClusterCommand::Operator(operator)) => {
-            cluster::operator::run(context, operator).await
-        }
         Command::Cluster(ClusterCommand::Autolock(autolock)) => {
             cluster::autolock::run(context, autolock).await
         }

@@ -9,7 +9,7 @@ use certus_wire::v1;
 pub struct Chain {
     /// The number of the last entry; zero before the first one.
     number: u64,
-    /// Its hash; empty before the first entry, and after one of an older manager.
+    /// Its hash; empty before the first entry.
     hash: Vec<u8>,
     broken: Option<Broken>,
 }
@@ -47,12 +47,7 @@ impl Chain {
     /// Checks the next page of a listing, which answers `request`.
     pub fn check(&mut self, request: &v1::ListAuditRequest, page: &v1::AuditList) {
         if request.last > 0 {
-            // Where the newest entries begin. An older manager does not report the last number.
-            let first = page.entries.first().map_or(0, |entry| entry.number);
-            self.number = match page.last_number {
-                0 => first.saturating_sub(1),
-                last => last.saturating_sub(request.last),
-            };
+            self.number = page.last_number.saturating_sub(request.last);
         }
         page.entries.iter().for_each(|entry| self.check_entry(entry));
         if page.next.is_empty() {
@@ -63,7 +58,7 @@ impl Chain {
     fn check_entry(&mut self, entry: &v1::AuditEntry) {
         if entry.number != self.number + 1 {
             self.fail(self.number + 1, "is missing");
-        } else if !self.hash.is_empty() && !entry.previous.is_empty() && entry.previous != self.hash {
+        } else if !self.hash.is_empty() && entry.previous != self.hash {
             self.fail(entry.number, "does not fit to the one before it");
         }
         self.number = entry.number;
@@ -118,8 +113,6 @@ mod tests {
         assert_eq!(broken(2, &listed(&[4, 5], 5)), None);
         assert_eq!(broken(9, &listed(&[1, 2], 2)), None);
         assert_eq!(broken(2, &listed(&[5], 5)), Some((4, "is missing")));
-        // An older manager does not report the end.
-        assert_eq!(broken(2, &listed(&[4, 5], 0)), None);
     }
 
     #[test]

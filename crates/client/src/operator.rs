@@ -9,8 +9,6 @@ mod saved;
 mod settings;
 mod workloads;
 
-pub use events::explain_older;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,7 +103,13 @@ impl ManagerClient {
 
     /// Returns the managers of the cluster, and the epoch of the trust bundle.
     pub async fn list(&self) -> CallResult<v1::ManagerList> {
-        let request = v1::ListManagersRequest {};
+        let request = v1::ListManagersRequest::default();
+        self.explain_result(self.api.cluster(async |mut c| c.list_managers(request).await).await)
+    }
+
+    /// Lists the managers with the versions of those that answer.
+    pub async fn list_with_versions(&self) -> CallResult<v1::ManagerList> {
+        let request = v1::ListManagersRequest { with_versions: true };
         self.explain_result(self.api.cluster(async |mut c| c.list_managers(request).await).await)
     }
 
@@ -163,7 +167,7 @@ impl ManagerClient {
     /// Requests, checks, records or removes a company's signature of the root.
     pub async fn company_root(&self, request: v1::CompanyRootRequest) -> CallResult<v1::CompanyRootReply> {
         let answer = self.api.cluster(async |mut c| c.company_root(request).await).await;
-        self.map_change(answer, || "run the command again".into()).map_err(events::explain_older)
+        self.map_change(answer, || "run the command again".into())
     }
 
     /// Returns the trust bundle. Its roots must follow from those that this user trusts.
@@ -215,11 +219,9 @@ impl ManagerClient {
         match answer {
             // This refusal is about the key of the request, not about the operator's.
             Err(ApiError::Refused(why)) if why.code == error_code::REVOKED && why.hint.is_some() => Err(why),
-            answer => self
-                .map_change(answer, || {
-                    "run the command again: the new certificate replaces one that was lost".into()
-                })
-                .map_err(events::explain_older),
+            answer => self.map_change(answer, || {
+                "run the command again: the new certificate replaces one that was lost".into()
+            }),
         }
     }
 
@@ -350,7 +352,8 @@ impl ManagerClient {
     /// Returns true if a manager refuses this user's certificate as revoked.
     async fn is_revoked(&self) -> bool {
         self.api.redial();
-        let answer = self.api.cluster(async |mut c| c.list_managers(v1::ListManagersRequest {}).await).await;
+        let answer =
+            self.api.cluster(async |mut c| c.list_managers(v1::ListManagersRequest::default()).await).await;
         answer.is_err_and(|error| error.says_revoked())
     }
 

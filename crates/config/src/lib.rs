@@ -94,8 +94,8 @@ pub struct Config {
     pub listeners: Vec<ListenerSpec>,
     /// The section `peers`.
     pub peers: Vec<PeerSpec>,
-    /// The CRLs of the listeners and peers.
-    pub lists: sections::crl::Lists,
+    /// The CRL settings of the top-level `tls`.
+    pub(crate) crl: Option<certus_sources::CrlSpec>,
     /// The public names for which Certificate Transparency is watched.
     pub watch_ct: Option<CtWatchSpec>,
     /// The section `publish`.
@@ -238,11 +238,11 @@ impl Reader<'_> {
 
         self.check_addresses(raw, &listeners, &peers)?;
         sections::vault::drop_unused_roots(&mut tls, &mut listeners, &mut peers);
-        let (lists, crl_references) = self.lists(raw, &base, &listeners, &peers)?;
-        self.check_unverified(raw, &base, &lists, (&mut listeners, &mut peers))?;
+        let (crl, crl_references) = self.crls(raw, &base, &mut listeners, &mut peers)?;
+        self.check_unverified(raw, &base, crl.as_ref(), (&mut listeners, &mut peers))?;
         Ok(Config {
             node,
-            lists,
+            crl,
             id: self.optional("id", raw.id.as_ref())?,
             data_dir: data_dir.map(|dir| self.path_of(dir)).transpose()?,
             managers,

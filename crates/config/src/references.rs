@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use certus_node::{Crls, ListenerSpec, Mtls, PeerId, PeerSpec};
+use certus_node::{ListenerSpec, Mtls, PeerId, PeerSpec};
 use certus_pki::{Diagnostic, JoinToken, KeyPolicy, UnixTime, Usage, error_code, reader};
 use certus_sources::bearer::BearerSpec;
 use certus_sources::{Found, Look, MaterialSpec, Part, Pem, check_token_mode};
@@ -224,7 +224,7 @@ impl References {
         }
         for CrlReference { crl, material, key, line, users } in self.crls.iter().filter(|_| options.files) {
             let found = |is_error, why| finding(is_error, key.clone(), &self.document, *line, why);
-            match Crls::check(crl, material, options.now) {
+            match certus_node::proxy::check_crl(crl, material, options.now) {
                 Ok(warnings) => findings.extend(
                     warnings.into_iter().map(|why| found(false, why.fact("used by", users.join(", ")))),
                 ),

@@ -26,7 +26,7 @@ pub fn show(config: &Config, data_dir: &Path) -> Doc {
         on_revocation_stale: None,
         report_connections: None,
         agent: None,
-        tls: Some(tls::shown(&config.tls, true, None, (config.lists.of_file.as_ref(), false))),
+        tls: Some(tls::shown(&config.tls, true, None, (config.crl.as_ref(), false))),
         watch_ct: config.watch_ct.as_ref().map(watch_ct::shown),
         publish: config.publish.as_ref().map(publish::shown),
         workloads: crate::sections::workloads::shown(&config.workloads),
@@ -35,9 +35,11 @@ pub fn show(config: &Config, data_dir: &Path) -> Doc {
         // Shown at each listener and peer.
         limits: None,
         listeners: Some(Doc::List(
-            config.listeners.iter().map(|spec| shown_listener(spec, &config.lists)).collect(),
+            config.listeners.iter().map(|spec| shown_listener(spec, config.crl.is_some())).collect(),
         )),
-        peers: Some(Doc::List(config.peers.iter().map(|spec| shown_peer(spec, &config.lists)).collect())),
+        peers: Some(Doc::List(
+            config.peers.iter().map(|spec| shown_peer(spec, config.crl.is_some())).collect(),
+        )),
     };
     let shown = match config.node {
         NodeKind::Agent => {

@@ -52,7 +52,6 @@ impl Source {
         let mut settings = Settings::default();
         settings.listeners.clone_from(&config.listeners);
         settings.peers.clone_from(&config.peers);
-        settings.crls = config.lists.crls.clone();
         settings.material = config.tls.material.clone();
         settings.managers.clone_from(if self.managers.is_empty() {
             &config.managers

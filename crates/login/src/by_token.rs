@@ -40,13 +40,9 @@ pub(crate) async fn join(
     is_id_given: bool,
     key: &PrivateKey,
 ) -> Result<(String, Joined), Diagnostic> {
-    let no_manager = || {
-        Diagnostic::new(error_code::UNREACHABLE, "no manager's address is known")
-            .hint("add --manager HOST:PORT, or set CERTUS_MANAGER")
-    };
     let join = async |id: &NodeId| {
         let joined = join_any(managers, token, Role::Client, id, key, &system_clock()).await;
-        joined.map_err(|error| error.map_or_else(no_manager, |error| error.explain()))
+        joined.map_err(|error| error.explain())
     };
     let joined = join(id).await;
     match joined.as_ref().err().filter(|_| !is_id_given).and_then(certus_wire::status::admitted_id) {

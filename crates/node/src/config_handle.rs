@@ -1,7 +1,7 @@
 //! Changes the configuration of a running node, and reports what a candidate configuration would do.
 
 use std::path::Path;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::error_code;
@@ -11,7 +11,7 @@ use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
 use crate::programs::ProgramSpec;
-use crate::proxy::{Crls, LiveEndpoints, OwnSources, Proxy, ProxyError, Reloaded, Shadow};
+use crate::proxy::{LiveEndpoints, OwnSources, Proxy, ProxyError, Reloaded, Shadow};
 use crate::spec::{ListenerSpec, PeerSpec, Staleness};
 use crate::workloads::WorkloadSpec;
 
@@ -24,8 +24,6 @@ pub struct Settings {
     pub listeners: Vec<ListenerSpec>,
     /// The peers to dial.
     pub peers: Vec<PeerSpec>,
-    /// The CRLs of listeners and peers that have roots of their own.
-    pub crls: Crls,
     /// For an agent: its certificate and trusted roots. Without a certificate, it generates one in memory.
     pub material: MaterialSpec,
     /// For a worker: the addresses of the managers. Empty keeps the known ones.
@@ -46,7 +44,6 @@ impl Default for Settings {
         Settings {
             listeners: Vec::new(),
             peers: Vec::new(),
-            crls: Crls::default(),
             material: MaterialSpec::default(),
             managers: Vec::new(),
             staleness: Staleness::default(),
@@ -57,27 +54,8 @@ impl Default for Settings {
     }
 }
 
-/// The part of [`Settings`] that [`Node::reconfigure`](crate::Node::reconfigure) replaces.
-#[derive(Clone, Debug, Default)]
-pub struct NodeConfig {
-    /// An agent's own certificate and trusted roots. Ignored by a node of a cluster, which has those of its
-    /// cluster.
-    pub material: MaterialSpec,
-    /// The listeners.
-    pub listeners: Vec<ListenerSpec>,
-    /// The peers to dial.
-    pub peers: Vec<PeerSpec>,
-    /// The addresses of the managers. Empty keeps the known ones.
-    pub managers: Vec<String>,
-    /// When revocation data is stale, and the policy for that case. Only for a node of a cluster.
-    pub staleness: Staleness,
-}
-
-/// Parses a configuration text, given with the path it was read from, into a [`NodeConfig`]. The admin socket
-/// uses it for candidate texts of other processes, which must mean the same here as in the node's own file.
-pub type ConfigParser = Box<dyn Fn(&str, &Path) -> Result<NodeConfig, Diagnostic> + Send + Sync>;
-
-/// A [`ConfigParser`] for all settings.
+/// Parses a configuration text, given with the path it was read from. The admin socket uses it for candidate texts
+/// of other processes, which must mean the same here as in the node's own file.
 pub(crate) type Parser = Box<dyn Fn(&str, &Path) -> Result<Settings, Diagnostic> + Send + Sync>;
 
 /// The handle that applies a configuration to the node. Clones share it.
@@ -88,7 +66,7 @@ pub(crate) struct ConfigHandle {
     /// None in a cluster, which issues the node's certificate.
     pub(super) own: Option<Arc<OwnSources>>,
     pub(super) credentials: Credentials,
-    pub(super) reader: Arc<OnceLock<Parser>>,
+    pub(super) reader: Arc<Option<Parser>>,
 }
 
 impl ConfigHandle {
@@ -96,11 +74,12 @@ impl ConfigHandle {
     pub(super) async fn reload(
         &self,
         proxy: &mut Proxy,
-        next: NodeConfig,
-        crls: Option<Crls>,
+        material: &MaterialSpec,
+        listeners: Vec<ListenerSpec>,
+        peers: Vec<PeerSpec>,
     ) -> Result<Reloaded, ProxyError> {
         let own = match &self.own {
-            Some(own) => own.next(&next.material).await.map_err(own_material_error)?.map(|read| (own, read)),
+            Some(own) => own.next(material).await.map_err(own_material_error)?.map(|read| (own, read)),
             None => None,
         };
         let mut changed = false;
@@ -119,7 +98,7 @@ impl ConfigHandle {
                 }
             }
         };
-        let done = proxy.reload_with(next.listeners, next.peers, crls, switch_own).await?;
+        let done = proxy.reload_with(listeners, peers, switch_own).await?;
         Ok(Reloaded { own: changed, ..done })
     }
 
@@ -130,7 +109,7 @@ impl ConfigHandle {
             Some(own) => own.candidate(&candidate.material, stop).await.map_err(own_material_error)?,
             None => self.credentials.clone(),
         };
-        endpoints.shadow(own, &candidate.listeners, &candidate.peers, &candidate.crls).await
+        endpoints.shadow(own, &candidate.listeners, &candidate.peers).await
     }
 
     /// Returns which live connections the configuration in `text` would refuse.
@@ -140,7 +119,7 @@ impl ConfigHandle {
     pub(crate) async fn shadow_of_text(&self, text: &str, path: &Path) -> Result<Shadow, Diagnostic> {
         let reader = self
             .reader
-            .get()
+            .as_deref()
             .ok_or_else(|| Diagnostic::new(error_code::CONFIGURATION, "this node reads no configuration"))?;
         let proxy = self.proxy.upgrade();
         let proxy = proxy.ok_or_else(|| Diagnostic::new(error_code::UNAVAILABLE, "the node is stopping"))?;

@@ -86,5 +86,3 @@ pub use certus_pki::jwt::JwtClaims;
 pub use certus_runtime::metrics::Side;
 pub use certus_sources::CrlSpec;
 pub use certus_sources::bearer::BearerSpec;
-
-pub use crate::compat::embed::*;

@@ -31,7 +31,6 @@
 //! ```
 
 // The modules that both endpoints and nodes use.
-mod compat;
 pub mod embed;
 mod listener_options;
 mod parts;
@@ -64,7 +63,6 @@ pub use certus_runtime::clock::system_clock;
 pub use certus_runtime::metrics::{Metrics, Side};
 pub use certus_runtime::net::connect::connect_once as connect;
 pub use certus_runtime::net::listen::{listen, listen_hint};
-pub use compat::root::*;
 pub use embed::{Endpoint, EndpointBuilder, TlsOptions, TlsSource};
 pub use listener_options::Limits;
 pub use parts::*;
@@ -88,9 +86,9 @@ pub use certus_sources::{MaterialSpec, Pem};
 #[cfg(feature = "cluster")]
 pub use certus_transport::e2e::{AgentKey, E2eError, E2eStream};
 #[cfg(feature = "cluster")]
-pub use config_handle::{ConfigParser, NodeConfig, Settings};
+pub use config_handle::Settings;
 #[cfg(feature = "cluster")]
-pub use member::enrol::{EnrolError, Enrolled, enrol};
+pub use member::enrol::{EnrolError, EnrolOptions, Enrolled, enrol};
 #[cfg(feature = "cluster")]
 #[doc(hidden)]
 pub use member::enrol::{
@@ -103,15 +101,15 @@ pub use member::renew::RenewError;
 pub use node::{ForAgent, ForWorker, Node, NodeBuilder, StartError};
 #[cfg(feature = "cluster")]
 pub use proxy::{
-    CredentialStore, Crls, PlaintextClient, PlaintextClients, PlaintextStatus, Proxy, ProxyContext,
-    ProxyError, Reloaded,
+    CredentialStore, PlaintextClient, PlaintextClients, PlaintextStatus, Proxy, ProxyContext, ProxyError,
+    Reloaded,
 };
 #[cfg(feature = "cluster")]
 pub use report::audit::AUDIT_FILES;
 #[cfg(feature = "cluster")]
 pub use spec::{
-    AgentOptions, Backend, CloseNotify, E2e, ListenerSpec, Mtls, NodeOptions, OnStale, PeerId, PeerSpec,
-    ProxyProtocol, Staleness, Times, TlsSpec, Transport, WS_PATH,
+    Backend, CloseNotify, E2e, ListenerSpec, Mtls, OnStale, PeerId, PeerSpec, ProxyProtocol, Staleness,
+    Times, TlsSpec, Transport, WS_PATH,
 };
 #[cfg(feature = "cluster")]
 pub use takeover::Succession;

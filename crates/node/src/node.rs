@@ -10,7 +10,7 @@ mod worker;
 mod workloads;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use certus_client::files::NodeDir;
@@ -36,7 +36,7 @@ use crate::member::readmission;
 use crate::member::renew::RenewError;
 use crate::programs::ProgramSpec;
 use crate::proxy::{
-    CredentialStore, Crls, Failures, OwnSources, Proxy, ProxyContext, ProxyError, Reloaded, StaleGate,
+    CredentialStore, Failures, OwnSources, Proxy, ProxyContext, ProxyError, Reloaded, StaleGate,
 };
 use crate::report::audit::{self, AuditEvent};
 use crate::spec::{ListenerSpec, PeerSpec};
@@ -243,7 +243,6 @@ struct Startup {
     member: Option<Member>,
     listeners: Vec<ListenerSpec>,
     peers: Vec<PeerSpec>,
-    crls: Crls,
     parser: Option<Parser>,
     own: Option<Arc<OwnSources>>,
     admin_ports: AdminPorts,
@@ -270,7 +269,7 @@ impl Startup {
         };
         let agent = key.id();
         let metrics = Metrics::new();
-        let mut context = ProxyContext::new(self.credentials.clone(), metrics.clone()).with_crls(self.crls);
+        let mut context = ProxyContext::new(self.credentials.clone(), metrics.clone());
         context.key = Some(Arc::new(key));
         context.stale = self.stale;
         context.held_until = self.held_until;
@@ -294,7 +293,7 @@ impl Startup {
             proxy: Arc::downgrade(&proxy),
             own: self.own,
             credentials: self.credentials.clone(),
-            reader: Arc::new(self.parser.map(OnceLock::from).unwrap_or_default()),
+            reader: Arc::new(self.parser),
         };
         let mut node = Node {
             identity: self.identity,

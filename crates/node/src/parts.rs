@@ -16,8 +16,8 @@ pub mod sources {
     pub use certus_sources::{
         CHAIN_MAX, CrlSpec, DEFAULT_CA, DEFAULT_CERT, DEFAULT_KEY, Development, EnvSource, Ephemeral,
         FILE_BYTES_MAX, FilePaths, FileSource, Found, InlinePem, Look, Material, MaterialError, Needs,
-        OnOutdated, OpenTokenFile, POLL_DEFAULT, Pair, Part, ROOTS_MAX, Source, SourceError, SourceStatus,
-        Texts, Watch, check_token_mode, read_bundle, read_texts,
+        OnOutdated, OpenTokenFile, OwnKeys, POLL_DEFAULT, Pair, Part, ROOTS_MAX, Source, SourceError,
+        SourceStatus, Texts, Watch, check_token_mode, read_bundle, read_texts,
     };
 }
 
@@ -36,11 +36,9 @@ pub mod api {
     pub use certus_client::api::{
         Api, ApiError, Approval, ApprovalProgress, ApprovalRequest, ClusterClient, ExpectedManager, Failover,
         JoinError, Joined, NodeClient, PendingApproval, Tried, ask_approval, await_approval,
-        channel_to_any_manager, is_dialable, is_manager_at, is_manager_of, join, join_any, join_as_pod,
-        manager_channel, never_sent,
+        channel_to_any_manager, is_dialable, is_manager_at, is_manager_of, join, join_any, manager_channel,
+        never_sent,
     };
-
-    pub use crate::compat::api::*;
 }
 
 /// Monitoring of Certificate Transparency logs.
@@ -67,8 +65,6 @@ pub mod files {
     pub use certus_os::files::installation;
     pub use certus_os::files::modes::{keep_private, mode_of, restore_modes};
     pub use certus_os::files::{FileError, hint_of};
-
-    pub use crate::compat::files::*;
 }
 
 /// The keys that sign the tokens of Kubernetes service accounts.

@@ -30,7 +30,7 @@ pub use certus_transport::proxy_protocol;
 pub use context::ProxyContext;
 pub(crate) use credentials::agent_credentials::OwnSources;
 pub use credentials::credential_store::CredentialStore;
-pub use credentials::crls::Crls;
+pub use credentials::crls::check_crl;
 pub(crate) use credentials::issued::{Issuer, Succession, related_stand_in};
 pub(crate) use credentials::stale_gate::{NEVER, StaleGate};
 pub use error::ProxyError;
@@ -41,5 +41,3 @@ pub(crate) use shadow::{LiveEndpoints, Shadow};
 pub use stream::sniff;
 
 pub use crate::report::failures::{Failure, Failures};
-
-pub use crate::compat::proxy::*;

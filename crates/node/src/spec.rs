@@ -1,8 +1,8 @@
 //! The checked options of nodes, listeners and peers.
 
-mod node_options;
+mod staleness;
 
-pub use node_options::{AgentOptions, NodeOptions, OnStale, Staleness};
+pub use staleness::{OnStale, Staleness};
 
 use std::fmt;
 use std::path::PathBuf;
@@ -114,6 +114,8 @@ pub enum E2e {
 pub struct TlsSpec {
     /// Certificates and roots that replace the node's own.
     pub material: MaterialSpec,
+    /// The CRLs against which the peer is checked. They need roots other than a cluster's.
+    pub crl: Option<certus_sources::CrlSpec>,
     /// If true, the peer's certificate is verified.
     pub strict: bool,
     /// The requirement of client certificates; listeners only.
@@ -139,6 +141,7 @@ impl TlsSpec {
     pub fn cluster() -> TlsSpec {
         TlsSpec {
             material: MaterialSpec::default(),
+            crl: None,
             strict: true,
             mtls: Mtls::Required,
             keys: KeyPolicy::any(),

@@ -23,8 +23,6 @@ pub(crate) use offline::NO_HOST;
 pub use offline::{AuthorityPlan, CertPlan, Inherited, KeyUses, NotInherited};
 pub use plan::{CaPlan, LeafPlan};
 
-pub use crate::compat::issue::*;
-
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, KeyUsages, SubjectAltName};
 
@@ -148,18 +146,8 @@ impl Issuer {
         Issuer::from_der(&self.content(&serial, subject, plan.validity, public_key, extensions).sign(key)?)
     }
 
-    /// Signs a node's certificate, with its id as the common name. Returns DER.
-    pub fn sign_leaf(
-        &self,
-        plan: &LeafPlan,
-        serial: Serial,
-        key: &dyn Signer,
-    ) -> Result<Vec<u8>, IssueError> {
-        self.sign_leaf_as(NodeSubject::Id, plan, serial, key)
-    }
-
     /// Signs a node's certificate, with a subject of this form. Returns DER.
-    pub fn sign_leaf_as(
+    pub fn sign_leaf(
         &self,
         form: NodeSubject,
         plan: &LeafPlan,

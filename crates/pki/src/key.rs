@@ -31,7 +31,6 @@ mod verification;
 pub(crate) use encoding::form_of;
 pub use encoding::{KeyForm, KeyInfo, Passphrase};
 
-pub use crate::compat::key::*;
 pub(crate) use kind::{kind_of, rsa_public_key};
 pub(crate) use verification::is_valid_signature;
 

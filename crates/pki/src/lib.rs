@@ -46,7 +46,6 @@ mod formats;
 pub mod inspect;
 
 // Deprecated aliases.
-mod compat;
 
 // The public modules have flat paths, whichever folder holds them.
 #[doc(hidden)]
@@ -65,7 +64,7 @@ pub use x509::{cert, name_constraints, public_url, renewal, revocation};
 // The most used types and functions.
 pub use base::diagnostic::{Diagnostic, Explain};
 pub use base::error_code::ErrorCode;
-pub use base::feature::{Feature, Features};
+pub use base::feature::{Feature, Features, OLDEST_SUPPORTED_VERSION};
 pub use base::hash::Sha256;
 pub use base::time::{Lifetime, UnixTime};
 pub use cert_status::crl::{Crl, CrlPlan, RevokedCert};
@@ -96,5 +95,3 @@ pub use x509::name_constraints::{NameConstraints, Subtree};
 pub use x509::public_url::PublicUrl;
 pub use x509::revocation::{CertId, Reason, Revocation};
 pub use x509::serial::{Serial, SerialPart};
-
-pub use compat::root::*;

@@ -3,12 +3,11 @@
 //! Nothing reaches the log before the token's signature is verified (I6).
 
 mod addresses;
-pub(crate) mod by_join_token;
 
 use certus_ca::{IssueDecision, NodeState, Refusal, RuleIssuer, RuleRefusal, RuleRequest, Wish};
 use certus_pki::{
-    CertId, Diagnostic, Explain, Feature, KeyType, NodeId, PrivateKey, PublicKey, Role, Signer, SpiffeId,
-    UnixTime, error_code,
+    CertId, Diagnostic, Explain, KeyType, NodeId, PrivateKey, PublicKey, Role, Sha256, Signer, SpiffeId,
+    TokenId, UnixTime, error_code,
 };
 
 use crate::context::ManagerContext;
@@ -16,7 +15,6 @@ use crate::issuing::admission::{Judgement, Proof};
 use crate::life_cycle::{forget_for_successor, is_due_to_be_forgotten};
 use crate::state::replicated_state::StateError;
 use addresses::Shown;
-use by_join_token::{has_join_token, join_by_token};
 
 /// `certus login --sso` puts this into the claim `nonce`, followed by the hash of its new key.
 const NONCE_PREFIX: &str = "certus-";
@@ -27,7 +25,7 @@ pub(crate) struct Application<'a> {
     pub(crate) role: Role,
     /// The rule that the node names.
     pub(crate) rule: Option<NodeId>,
-    /// The node's id so far, or else its host name. Older nodes send none.
+    /// The node's id so far, or else its host name.
     pub(crate) name: Option<NodeId>,
     pub(crate) public_key: PublicKey,
     /// The node and its certificate, if it renews.
@@ -58,10 +56,8 @@ pub(crate) async fn admit(
     let request = request_of(context, &judgement, &wish, name.as_ref(), public_key)?;
     let request = RuleRequest { from: renews.map(|(_, cert)| cert), ..request };
     let node = request.node.clone();
-    if renews.is_none() && has_joined_by_token(context, &judgement)?
-        || !state.uses(Feature::AdmissionRules).map_err(|error| error.explain())?
-    {
-        return Ok((node.clone(), join_by_token(context, &judgement, &node, request.public_key).await?));
+    if renews.is_none() && has_joined_by_token(context, &judgement)? {
+        return Err(Refusal::from(RuleRefusal::TokenUsed).explain());
     }
     let shown = Shown::of(context, &judgement, &wish, &request.subject)?;
     shown.record().await.map_err(|error| error.explain())?;
@@ -145,16 +141,10 @@ fn request_of(
         return Err(Diagnostic::new(error_code::TOKEN_EXPIRED, message).hint("use a new token"));
     }
     let subject = candidate.rule.issuer.subject(&claims.registered.subject);
+    let unnamed = || Diagnostic::new(error_code::BAD_MESSAGE, "a shared rule needs the name of the node");
     let id = match wish.id.or(name) {
         Some(name) => granted.id_for(name, &public_key.hash()),
-        // It could not keep its id when it joins again.
-        None if granted.is_shared => {
-            return Err(Diagnostic::new(
-                error_code::VERSIONS_DIFFER,
-                "this node is of a version without shared rules",
-            )
-            .hint("upgrade it"));
-        }
+        None if granted.is_shared => return Err(unnamed()),
         None => granted.id.clone(),
     };
     Ok(RuleRequest {
@@ -169,10 +159,12 @@ fn request_of(
     })
 }
 
-/// A token admits one key, by whichever way.
+/// Returns true if a version up to 0.1.0 has made a join token for this token of a pod. A token admits only one key.
 fn has_joined_by_token(context: &ManagerContext, judgement: &Judgement) -> Result<bool, Diagnostic> {
     let Some(pod) = &judgement.pod else { return Ok(false) };
-    context.state.read(|view| has_join_token(view, pod)).map_err(|error| error.explain())
+    let hash = Sha256::of(&[b"certus.v1 service account", &pod.hash.as_bytes()[..]].concat());
+    let token = context.state.read(|view| certus_ca::token(view, &TokenId::from(hash)));
+    Ok(token.map_err(|error| error.explain())?.is_some())
 }
 
 async fn plan(

@@ -134,3 +134,10 @@ pub(crate) fn refuse(error: &impl Explain) -> Status {
 pub(crate) fn after(status: &tonic::Status, done: &str) -> tonic::Status {
     refuse(&certus_wire::status::from_status(status).after(done, "repeat the command for the rest"))
 }
+
+/// Returns the refusal of a peer of this `kind` that lacks a feature of the baseline.
+fn too_old(kind: &str) -> certus_pki::Diagnostic {
+    let message =
+        format!("this {kind} is older than {}, which managers require", certus_pki::OLDEST_SUPPORTED_VERSION);
+    certus_pki::Diagnostic::new(certus_pki::error_code::VERSIONS_DIFFER, message)
+}

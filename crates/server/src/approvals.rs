@@ -12,9 +12,7 @@ use certus_ca::{
 use certus_pki::defaults::APPROVAL_WITHIN;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::escape::shorten;
-use certus_pki::{
-    Feature, Grant, NodeId, Reason, Role, San, Sha256, SpiffeId, TokenId, UnixTime, error_code,
-};
+use certus_pki::{Grant, NodeId, Reason, Role, San, Sha256, SpiffeId, TokenId, UnixTime, error_code};
 use certus_wire::{parsed, v1};
 use tracing::{info, warn};
 
@@ -214,13 +212,9 @@ pub(crate) async fn approve(
     }
     let node = format!("{}/{}", found.role, found.id);
     let identity = identity_of(context, &found)?;
-    let has_life_cycle = context.state.uses(Feature::LifeCycle).map_err(|error| error.explain())?;
     if request.refuse {
-        if has_life_cycle {
-            let refuse =
-                LifeCycleCommand::RefuseApproval { node: identity, key: key_of(&found), by: by.clone() };
-            context.state.propose(&refuse.into()).await.map_err(|error| error.explain())?;
-        }
+        let refuse = LifeCycleCommand::RefuseApproval { node: identity, key: key_of(&found), by: by.clone() };
+        context.state.propose(&refuse.into()).await.map_err(|error| error.explain())?;
         context.approval_queue.refuse(&found.code);
         context.managers.waiting_elsewhere(found.code.clone()).await;
         info!(node, %by, "an operator refused a request");
@@ -233,7 +227,7 @@ pub(crate) async fn approve(
         let message = format!("the grant {} needs the key that you saw", create.grant);
         return Err(Diagnostic::new(error_code::USAGE, message).compared("the hash of the key", "none"));
     }
-    let command = match found.known && has_life_cycle {
+    let command = match found.known {
         true => LifeCycleCommand::Readmit(create).into(),
         false => Command::CreateToken(create),
     };
@@ -314,8 +308,7 @@ fn token_for(
     let secret_hash = approval_hash(&key_of(waiting), &waiting.code);
     let read = context.state.read(|view| {
         // The name of a forgotten node is free.
-        let is_free = certus_ca::is_forgotten(view, node)?
-            && certus_ca::cluster(view)?.is_some_and(|cluster| cluster.life_cycle.is_some());
+        let is_free = certus_ca::is_forgotten(view, node)?;
         let holder = certus_ca::node(view, node)?.filter(|_| waiting.known || !is_free);
         Ok((holder, certus_ca::signing_root(view)?))
     });

@@ -14,9 +14,8 @@ mod responder;
 mod sign;
 mod store;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::body::Bytes;
 use certus_pki::{Sha256, SpiffeId};
@@ -51,8 +50,6 @@ pub(crate) struct RevocationLists {
     in_tokens: Mutex<BTreeSet<Sha256>>,
     /// The callers that are sending lists of adopted CAs.
     uploads: Mutex<BTreeSet<SpiffeId>>,
-    /// When each issuer was last asked to certify the responder's key.
-    certification_requested_at: Mutex<HashMap<Sha256, Instant>>,
 }
 
 impl RevocationLists {
@@ -66,7 +63,6 @@ impl RevocationLists {
             away: Mutex::default(),
             in_tokens: Mutex::default(),
             uploads: Mutex::default(),
-            certification_requested_at: Mutex::default(),
             managers,
             dir,
             metrics,

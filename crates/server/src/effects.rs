@@ -60,7 +60,7 @@ pub(crate) fn to_wire(effects: &Effects) -> Vec<v1::Effect> {
 }
 
 /// Converts the remaining steps to the protocol's message.
-pub(crate) fn checklist_to_wire(steps: Vec<certus_ca::Step>, is_recorded: bool) -> v1::Checklist {
+pub(crate) fn checklist_to_wire(steps: Vec<certus_ca::Step>) -> v1::Checklist {
     let to_wire = |step: certus_ca::Step| v1::Step {
         name: step.name,
         text: step.text,
@@ -69,7 +69,7 @@ pub(crate) fn checklist_to_wire(steps: Vec<certus_ca::Step>, is_recorded: bool) 
         cause: step.cause.map(|cause| cause.to_string()).unwrap_or_default(),
         is_planned: step.is_planned,
     };
-    v1::Checklist { steps: steps.into_iter().map(to_wire).collect(), is_recorded }
+    v1::Checklist { steps: steps.into_iter().map(to_wire).collect(), is_recorded: true }
 }
 
 impl ReplicatedState {
@@ -83,7 +83,7 @@ impl ReplicatedState {
             let outstanding = certus_ca::outstanding(view, &certus_ca::Usage::default(), now)?;
             certus_ca::checklist(view, &outstanding, circumstances, now)
         })?;
-        Ok(checklist_to_wire(steps, self.uses(certus_pki::Feature::Checklist)?))
+        Ok(checklist_to_wire(steps))
     }
 
     /// Returns the effects that `commands` would have now. A dry run and the real command both report them.

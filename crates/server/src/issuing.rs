@@ -21,7 +21,6 @@ pub(crate) mod list_gate;
 pub(crate) mod overdue;
 pub(crate) mod own_certificate;
 pub(crate) mod port_certificate;
-pub(crate) mod revocation;
 pub(crate) mod services;
 pub(crate) mod tokens;
 pub(crate) mod trust_updates;

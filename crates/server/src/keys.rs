@@ -347,7 +347,7 @@ impl IssuingKey {
     ) -> Result<Vec<u8>, KeysError> {
         let issuer = self.issuer.clone().published_at(url);
         let serial = fresh_serial()?;
-        self.key.sign(|key| issuer.sign_leaf_as(form, plan, serial, key))
+        self.key.sign(|key| issuer.sign_leaf(form, plan, serial, key))
     }
 }
 

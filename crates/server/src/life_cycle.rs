@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use certus_ca::{Command, IssuerState, LifeCycleCommand, Presence};
 use certus_pki::backoff::Backoff;
 use certus_pki::diagnostic::Explain;
-use certus_pki::{Feature, Sha256, SpiffeId, UnixTime};
+use certus_pki::{Sha256, SpiffeId, UnixTime};
 use futures_util::future::join_all;
 use tracing::{debug, info, warn};
 
@@ -170,14 +170,10 @@ fn log(step: &Command) {
         Command::FinishRootRotation { signing, .. } => {
             info!(root = %signing.short(), "the rotation of the root is finished")
         }
-        Command::RevokeToken { token, .. } => {
-            info!(%token, "token revoked: its creator or its node was revoked")
-        }
         Command::LifeCycle(LifeCycleCommand::RetireIssuer { issuer, .. }) => {
             info!(issuer = %issuer.short(), "an issuer of a removed manager has retired");
         }
-        Command::LifeCycle(LifeCycleCommand::Forget { node, .. })
-        | Command::Revoke { target: certus_ca::Target::Node(node), .. } => {
+        Command::LifeCycle(LifeCycleCommand::Forget { node, .. }) => {
             info!(%node, "forgotten: it has not come back")
         }
         _ => {}
@@ -208,7 +204,7 @@ pub(crate) async fn is_due_to_be_forgotten(
     let holder = state.read(|view| {
         certus_ca::node_holder(view, node)?.map(|holder| holder.forgotten_from(view)).transpose()
     })?;
-    if holder.flatten().is_none_or(|from| from >= state.now()) || !state.uses(Feature::LifeCycle)? {
+    if holder.flatten().is_none_or(|from| from >= state.now()) {
         return Ok(false);
     }
     let presence = presence(context, state.now()).await?;

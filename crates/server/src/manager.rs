@@ -47,6 +47,7 @@ use crate::metrics::ManagerMetrics;
 use crate::public_port_options::PublicPortOptions;
 use crate::root::offline;
 use crate::state::manager_clients::ManagerClients;
+use crate::state::migration;
 use crate::state::replicated_state::{CaMachine, ReplicatedState};
 use crate::{api, public_port};
 
@@ -196,6 +197,8 @@ impl Manager {
         }
         context.older_data.resume().await.map_err(StartError::State)?;
         if context.state.replica.is_alone() {
+            // After a failure, a background task tries again.
+            let _ = migration::migrate(&context.managers).await;
             // Its log is applied to the end, so no client is served by an older state.
             context.trust.apply().map_err(|failed| StartError::NotRenewed(failed.explain()))?;
         }

@@ -17,6 +17,7 @@ pub(crate) mod group;
 pub(crate) mod hurry;
 pub(crate) mod manager_clients;
 pub(crate) mod memo;
+pub(crate) mod migration;
 pub(crate) mod older_data;
 pub(crate) mod poll;
 pub(crate) mod presence;

@@ -14,6 +14,13 @@ use super::reader::{SourceReader, WatchSettings};
 #[derive(Clone)]
 pub struct OwnKeys(Arc<Mutex<KeyPolicy>>);
 
+impl Default for OwnKeys {
+    /// Allows every type of key.
+    fn default() -> OwnKeys {
+        OwnKeys::new(KeyPolicy::any())
+    }
+}
+
 impl OwnKeys {
     /// Returns the shared policy, which starts as `keys`.
     pub fn new(keys: KeyPolicy) -> OwnKeys {

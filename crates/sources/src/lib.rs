@@ -12,7 +12,7 @@
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! let files = FilePaths::separate("tls/node.crt", "tls/node.key", Some("tls/ca.crt"));
 //! let source = FileSource::new(files, Needs::BOTH)?;
-//! let mut watch = Source::from(source).start(system_clock()).await?;
+//! let mut watch = Source::from(source).start(Default::default(), system_clock()).await?;
 //! let generation = watch.current();
 //! println!("{}", generation.digest());
 //! while let Some(generation) = watch.changed().await {
@@ -24,7 +24,6 @@
 
 // The data that every source provides, and the task that follows a source.
 mod check;
-mod compat;
 mod error;
 mod keys;
 mod material;

@@ -190,8 +190,7 @@ impl Follow {
     /// # Errors
     /// The first generation is unusable. If a later one is, the old one stays in force (I9).
     pub async fn start(self, source: Source, keys: OwnKeys) -> Result<Following, Diagnostic> {
-        let watch =
-            source.start_held(keys, self.base.clock().clone()).await.map_err(|error| error.explain())?;
+        let watch = source.start(keys, self.base.clock().clone()).await.map_err(|error| error.explain())?;
         let status = watch.status();
         let reload = watch.reload_trigger();
         let layer = self.over(vec![Arc::new(watch)])?;

@@ -75,18 +75,11 @@ impl From<Development> for Source {
 
 impl Source {
     /// Reads the first generation, and follows the source from then on. Waits if key and certificate are
-    /// being replaced.
+    /// being replaced. Rejects generations whose certificate has a key type that `keys` does not allow.
     ///
     /// # Errors
     /// The first generation is unusable. Later errors are in [`SourceStatus`].
-    pub async fn start(self, clock: Clock) -> Result<Watch, SourceError> {
-        start(self.reader(&clock).await?, clock).await
-    }
-
-    /// Starts like [`start`](Source::start), but rejects generations whose certificate has a key type that
-    /// `keys` does not allow.
-    #[doc(hidden)]
-    pub async fn start_held(self, keys: OwnKeys, clock: Clock) -> Result<Watch, SourceError> {
+    pub async fn start(self, keys: OwnKeys, clock: Clock) -> Result<Watch, SourceError> {
         let reader = self.reader(&clock).await?;
         start(Arc::new(CheckedSource { reader, keys }), clock).await
     }

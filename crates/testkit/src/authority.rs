@@ -16,8 +16,9 @@ use certus_ca::{
     NodeState, RenewRequest, RotateRoot, Settings, Target, plan_join, plan_renew,
 };
 use certus_pki::{
-    CaPlan, CertId, Certificate, ClusterName, Directive, Grant, Issuer, Lifetime, NodeId, PrivateKey, Reason,
-    Role, Serial, Sha256, Signer, SpiffeId, TokenId, UnixTime, Validity, defaults,
+    CaPlan, CertId, Certificate, ClusterName, Directive, Features, Grant, Issuer, Lifetime, NodeId,
+    NodeSubject, PrivateKey, Reason, Role, Serial, Sha256, Signer, SpiffeId, TokenId, UnixTime, Validity,
+    defaults,
 };
 use certus_server::CaMachine;
 
@@ -72,7 +73,7 @@ impl Authority {
             let identity = SpiffeId { cluster: cluster.clone(), role, id: id.parse().expect("an id") };
             let public_key = key(&mut rng).public_key().clone();
             let plan = settings.plan(identity, public_key, Vec::new(), start);
-            issuer.sign_leaf(&plan, serial(&mut rng), &issuer_key).expect("a leaf")
+            issuer.sign_leaf(NodeSubject::RoleAndId, &plan, serial(&mut rng), &issuer_key).expect("a leaf")
         };
         let genesis = Genesis {
             cluster: cluster.clone(),
@@ -257,12 +258,23 @@ impl Authority {
         let signer = self.issuers.iter().find(|(issuer, _)| Some(issuer.key_hash()) == accepted);
         let (issuer, issuer_key) = signer.unwrap_or(&self.issuers[0]);
         // A clock that is far ahead plans beyond the issuer's end.
-        issuer.sign_leaf(&plan, self.last_serial, issuer_key).unwrap_or_default()
+        issuer.sign_leaf(NodeSubject::RoleAndId, &plan, self.last_serial, issuer_key).unwrap_or_default()
     }
 }
 
 impl Workload for Authority {
     type Machine = CaMachine;
+
+    /// A new cluster enables all features.
+    fn setup(&self, known: &dyn View) -> Vec<Command> {
+        if certus_ca::cluster(known).expect("a state that can be read").is_none() {
+            return Vec::new();
+        }
+        let in_use = certus_ca::features(known).expect("a state that can be read");
+        let by = self.identity(Role::Manager, "m1".parse().expect("an id"));
+        let missing = Features::own_names().into_iter().filter(|name| !in_use.contains(name));
+        missing.map(|feature| Command::UseFeature { feature, members: Vec::new(), by: by.clone() }).collect()
+    }
 
     fn command(&mut self, rng: &mut SeededRng, known: &dyn View, now: i64) -> Command {
         let cluster = certus_ca::cluster(known).expect("a state that can be read");

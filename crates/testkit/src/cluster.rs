@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use certus_node::{Api, ApiError, Node, NodeOptions, StartError, system_clock};
-use certus_pki::{Bundle, Certificate, JoinToken, Lifetime, NodeId, PrivateKey, Role, UnixTime, defaults};
+use certus_node::{Api, ApiError, Node, NodeBuilder, Settings, StartError, system_clock};
+use certus_pki::{Bundle, Certificate, JoinToken, Lifetime, NodeId, PrivateKey, UnixTime, defaults};
 use certus_server::{
     InitOptions, InitResult, JoinManagerError, JoinOptions, Manager, ManagerJoined, ManagerOptions,
     OperatorIdentity, PublicListen, init_cluster, join,
@@ -19,6 +19,29 @@ use certus_tls::{Clock, Credentials, Identity, Publisher, Snapshot};
 use certus_wire::v1;
 use tempfile::TempDir;
 use test_requirements::free_address;
+
+/// What a worker is started with.
+#[derive(Clone)]
+pub struct WorkerOptions {
+    /// Its data directory.
+    pub data_dir: PathBuf,
+    /// Its id.
+    pub id: Option<NodeId>,
+    /// Its join token.
+    pub token: Option<JoinToken>,
+    /// Its clock.
+    pub clock: Clock,
+    /// Its settings.
+    pub settings: Settings,
+}
+
+impl WorkerOptions {
+    /// Starts the worker.
+    pub async fn start(self) -> Result<Node, StartError> {
+        let worker = NodeBuilder::worker(self.data_dir).id(self.id).token(self.token);
+        worker.clock(self.clock).settings(self.settings).start().await
+    }
+}
 
 /// A cluster with a running manager.
 pub struct Cluster {
@@ -265,7 +288,7 @@ impl Cluster {
 
     /// The managers on record.
     pub async fn managers(&self) -> Vec<v1::Manager> {
-        let request = v1::ListManagersRequest {};
+        let request = v1::ListManagersRequest::default();
         let listed = self.operator.api.cluster(async |mut c| c.list_managers(request).await).await;
         listed.expect("the managers are listed").managers
     }
@@ -310,13 +333,11 @@ impl Cluster {
     }
 
     /// The options of a worker with `token`.
-    pub fn worker_options(&self, id: &str, token: Option<JoinToken>) -> NodeOptions {
-        let mut options = NodeOptions::new(self.data_dir(id), Role::Worker);
-        options.clock = shifted(&self.shift);
-        options.managers = vec![self.address.to_string()];
-        options.id = Some(id.parse().expect("a node id"));
-        options.token = token;
-        options
+    pub fn worker_options(&self, id: &str, token: Option<JoinToken>) -> WorkerOptions {
+        let mut settings = Settings::default();
+        settings.managers = vec![self.address.to_string()];
+        let (data_dir, id) = (self.data_dir(id), Some(id.parse().expect("a node id")));
+        WorkerOptions { data_dir, id, token, clock: shifted(&self.shift), settings }
     }
 
     /// Joins and starts a worker with its own token.
@@ -327,7 +348,7 @@ impl Cluster {
 
     /// Starts a worker that joins with `token`, or one that has joined already.
     pub async fn try_worker(&self, id: &str, token: Option<JoinToken>) -> Result<Node, StartError> {
-        Node::start(self.worker_options(id, token)).await
+        self.worker_options(id, token).start().await
     }
 
     /// All certificates on record.

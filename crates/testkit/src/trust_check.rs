@@ -23,6 +23,8 @@ pub(crate) struct KnownBundles(Mutex<Known>);
 struct Known {
     /// The number of roots by then, and the bundle.
     bundles: Vec<(usize, Bundle)>,
+    /// The number of compromised roots that the last check saw replaced.
+    thefts: usize,
     later_leaves: u64,
 }
 
@@ -49,11 +51,20 @@ impl KnownBundles {
         }
         let Some(former) = certus_ca::bundle(before).map_err(unreadable)? else { return Ok(()) };
         let at = certus_ca::cluster(after).map_err(unreadable)?.map_or_else(UnixTime::default, |c| c.last_at);
+        // Setting the time back changes no root. A root from the future is then replaced as if it were stolen.
+        if certus_ca::cluster(before).map_err(unreadable)?.is_some_and(|cluster| at < cluster.last_at) {
+            return Ok(());
+        }
         let newest = follow(former.clone(), after)?;
         let chains = chains(after, at)?;
         let former_roots = root_keys(before)?;
         let roots = root_keys(after)?;
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // The last check may have been that of another manager, or before a crash, and have missed a theft.
+        let thefts = |roots: &BTreeSet<Sha256>| roots.intersection(after_theft).count();
+        if std::mem::replace(&mut known.thefts, thefts(&roots)) != thefts(&former_roots) {
+            known.bundles.clear();
+        }
         // A crash may have lost changes that no node has received.
         known.bundles.retain(|(_, bundle)| bundle.epoch() < epoch);
         // The former one has the same roots, and knows more issuers.

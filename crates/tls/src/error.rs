@@ -150,6 +150,29 @@ const MEANINGS: [(AlertDescription, &str, &str); 9] = [
     (AlertDescription::DecryptError, "decrypt_error", "our signature is not valid"),
 ];
 
+/// A failed handshake with a client.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{cause}")]
+#[non_exhaustive]
+pub struct AcceptError {
+    /// Why it failed.
+    pub cause: HandshakeError,
+    /// The name of a rejected client whose certificate a trusted CA has signed. It has not proved that it has the key.
+    pub client: Option<String>,
+}
+
+impl From<HandshakeError> for AcceptError {
+    fn from(cause: HandshakeError) -> AcceptError {
+        AcceptError { cause, client: None }
+    }
+}
+
+impl From<AcceptError> for HandshakeError {
+    fn from(error: AcceptError) -> HandshakeError {
+        error.cause
+    }
+}
+
 impl Explain for HandshakeError {
     fn explain(&self) -> Diagnostic {
         match self {

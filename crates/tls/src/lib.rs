@@ -78,7 +78,6 @@ mod provider;
 mod connections;
 
 // Deprecated aliases.
-mod compat;
 
 // The unit tests share a module with the integration tests, which name this crate from outside.
 #[cfg(test)]
@@ -86,7 +85,6 @@ extern crate self as certus_tls;
 #[cfg(test)]
 mod tests;
 
-pub use compat::*;
 pub use connections::connection::BearerCaller;
 pub use connections::connection_info::{ConnectionId, ConnectionInfo, CutRecord, PeerIdentity};
 pub use connections::lifecycle::{Action, Cut, CutReason, Lifecycle};
@@ -94,7 +92,7 @@ pub use connections::lifecycle::{Action, Cut, CutReason, Lifecycle};
 pub use connections::registry::LiveConnection;
 pub use connections::registry::{ChangedBy, Holder, Registry};
 pub use credentials::{Credentials, Follower, Publisher, sweep_each_second};
-pub use error::{HandshakeError, explain_read_error, explain_source};
+pub use error::{AcceptError, HandshakeError, explain_read_error, explain_source};
 pub use handshake::acme_challenges::{AcmeChallenges, server_name as acme_server_name};
 pub use handshake::alpn_probe::probe_alpn;
 pub use handshake::bootstrap::connect_pinned;

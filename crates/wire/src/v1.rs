@@ -456,6 +456,9 @@ pub struct WatchReport {
     /// In the first report, if the node keeps a journal: that journal without its entries and receipts.
     #[prost(message, optional, tag = "10")]
     pub journal: ::core::option::Option<Journal>,
+    /// The version of the node, in its first report. 0.1.0 sends none.
+    #[prost(string, tag = "11")]
+    pub version: ::prost::alloc::string::String,
 }
 /// Where a node's enforcement of its trust is incomplete.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1338,6 +1341,9 @@ pub struct Presence {
     /// The expiry of that certificate; zero from an older manager.
     #[prost(int64, tag = "12")]
     pub not_after: i64,
+    /// The version of the node. Empty from a manager of 0.1.0.
+    #[prost(string, tag = "13")]
+    pub version: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OverdueNode {
@@ -1500,6 +1506,9 @@ pub struct Token {
     /// As in CreateTokenRequest.
     #[prost(message, optional, tag = "18")]
     pub subject: ::core::option::Option<TokenSubject>,
+    /// In the reply to SetTerms: true if the certificates of workers and ACME clients with a removed name are revoked.
+    #[prost(bool, tag = "19")]
+    pub revokes_removed: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TokenList {
@@ -1552,6 +1561,9 @@ pub struct NodeRecord {
     /// Set if it reports a gap.
     #[prost(message, optional, tag = "24")]
     pub gaps: ::core::option::Option<Gaps>,
+    /// The version of a connected worker.
+    #[prost(string, tag = "25")]
+    pub version: ::prost::alloc::string::String,
 }
 /// Begins with the fields of ListRequest, which the first version used here.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2219,7 +2231,11 @@ pub struct RotateReply {
     pub service: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListManagersRequest {}
+pub struct ListManagersRequest {
+    /// Asks the other managers for their versions.
+    #[prost(bool, tag = "1")]
+    pub with_versions: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Manager {
     /// Its number in the Raft membership.
@@ -2244,6 +2260,9 @@ pub struct Manager {
     /// True if the manager does not respond, or was never reached.
     #[prost(bool, tag = "9")]
     pub away: bool,
+    /// Its version, if that was requested and the manager has answered.
+    #[prost(string, tag = "10")]
+    pub version: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ManagerList {
@@ -2468,9 +2487,6 @@ pub struct RevocationListsRequest {
     /// How long to wait for a newer one. Zero waits a moment for lists that are being signed.
     #[prost(uint32, tag = "2")]
     pub wait_secs: u32,
-    /// From a manager: the public key with which it signs OCSP answers, if it needs certificates for it.
-    #[prost(bytes = "vec", tag = "3")]
-    pub ocsp_key: ::prost::alloc::vec::Vec<u8>,
 }
 /// A list can be longer than a request. Lists of other CAs are skipped.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2508,9 +2524,6 @@ pub struct RevocationListSet {
     /// The CAs whose list is missing, or lacks a revocation.
     #[prost(message, repeated, tag = "2")]
     pub incomplete: ::prost::alloc::vec::Vec<IncompleteRevocationList>,
-    /// Certificates for `ocsp_key`, one of each issuer of this manager.
-    #[prost(bytes = "vec", repeated, tag = "3")]
-    pub ocsp_certificates: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     /// The manager's generation. A node that has not reached it cannot tell yet what a restore has lost.
     #[prost(uint64, tag = "4")]
     pub generation: u64,

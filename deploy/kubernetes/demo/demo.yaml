@@ -67,7 +67,7 @@ spec:
           type: RuntimeDefault
       initContainers:
         - name: ca
-          image: localhost/certus:0.1.0
+          image: localhost/certus:0.2.0
           args:
             - ca
             - init
@@ -85,7 +85,7 @@ spec:
               mountPath: /new
         # Signs the tokens.
         - name: key
-          image: localhost/certus:0.1.0
+          image: localhost/certus:0.2.0
           args:
             - key
             - new
@@ -94,7 +94,7 @@ spec:
           volumeMounts: *new
       containers:
         - name: publish
-          image: localhost/certus:0.1.0
+          image: localhost/certus:0.2.0
           args:
             - kubernetes
             - publish
@@ -125,7 +125,7 @@ spec:
           type: RuntimeDefault
       initContainers:
         - name: token
-          image: localhost/certus:0.1.0
+          image: localhost/certus:0.2.0
           args:
             - jwt
             - create
@@ -149,7 +149,7 @@ spec:
               mountPath: /tokens
       containers:
         - name: publish
-          image: localhost/certus:0.1.0
+          image: localhost/certus:0.2.0
           args:
             - kubernetes
             - publish
@@ -206,7 +206,7 @@ spec:
           type: RuntimeDefault
       initContainers:
         - name: certificate
-          image: localhost/certus:0.1.0
+          image: localhost/certus:0.2.0
           # Renews the certificate as long as the pod lives.
           restartPolicy: Always
           args:
@@ -246,7 +246,7 @@ spec:
               mountPath: /certs
       containers:
         - name: certus
-          image: localhost/certus:0.1.0
+          image: localhost/certus:0.2.0
           args:
             - agent
             - start

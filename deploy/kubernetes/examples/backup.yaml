@@ -51,7 +51,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: localhost/certus:0.1.0
+              image: localhost/certus:0.2.0
               args:
                 - cluster
                 - backup

@@ -2,7 +2,7 @@
 # sidecar.yaml, with mutual TLS.
 #
 #   certus admit add edge --service-account default/edge
-#   certus kubernetes inject edge.yaml --image registry.example.com/certus:0.1.0 | kubectl apply -f -
+#   certus kubernetes inject edge.yaml --image registry.example.com/certus:0.2.0 | kubectl apply -f -
 apiVersion: v1
 kind: ServiceAccount
 metadata:

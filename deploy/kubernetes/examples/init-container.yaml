@@ -28,7 +28,7 @@ spec:
           type: RuntimeDefault
       initContainers:
         - name: certificate
-          image: localhost/certus:0.1.0
+          image: localhost/certus:0.2.0
           # Renews the certificate as long as the pod lives. Without this line and --keep it runs once.
           restartPolicy: Always
           args:

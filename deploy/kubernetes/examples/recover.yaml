@@ -21,7 +21,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: recover
-          image: localhost/certus:0.1.0
+          image: localhost/certus:0.2.0
           args:
             - cluster
             - recover

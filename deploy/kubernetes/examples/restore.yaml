@@ -37,7 +37,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: restore
-          image: localhost/certus:0.1.0
+          image: localhost/certus:0.2.0
           args:
             - cluster
             - restore

@@ -2,7 +2,7 @@
 # 127.0.0.1:8080. The namespace needs the ConfigMap certus-root: see docs/kubernetes.md.
 #
 #   certus admit add web --service-account default/web
-#   certus kubernetes inject sidecar.yaml --image registry.example.com/certus:0.1.0 | kubectl apply -f -
+#   certus kubernetes inject sidecar.yaml --image registry.example.com/certus:0.2.0 | kubectl apply -f -
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -9,6 +9,7 @@ use crate::command::{Issued, JoinRequest, RenewRequest, Reply};
 use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{self, Abort, Join, NewJoin, NewRenewal, Renewal, window_is_over};
 use crate::read;
+use crate::read::replay;
 use crate::record::{CertRecord, Event, IssueReason, IssuerRecord, NodeRecord, NodeState, TokenRecord};
 use crate::refusal::Refusal;
 use crate::store::{Table, View};
@@ -138,7 +139,7 @@ pub(super) fn release(
     if read::is_forgotten(change_set.view, &former.identity)? {
         change_set.delete(Table::Meta, key::forgotten(&former.identity));
     }
-    if change_set.has_life_cycle() {
+    if replay::has_life_cycle(&change_set.cluster) {
         withdraw::tokens_above(change_set, &former.identity, grant)?;
         change_set.delete(Table::Meta, key::compromise(&former.identity));
         if let Some(newest) = read::cert(change_set.view, &former.newest)? {
@@ -170,12 +171,12 @@ pub(super) fn check_against_plan(
     }
     let urls = change_set.cluster.urls.accepted();
     let forms = read::accepted_subjects(change_set.view, at)?;
-    let recognise = |form| urls.into_iter().find_map(|url| plan.recognise_as(form, url, der));
+    let recognise = |form| urls.into_iter().find_map(|url| plan.recognise(form, url, der));
     let (serial, issuer) = match forms.iter().copied().find_map(recognise) {
         Some(part) => (part.serial, issuer_of(change_set.view, &part.key_id, &part.issuer_der)?),
         None => {
             let certificate = parse_certificate("certificate", der)?;
-            plan.check_as(forms[0], urls[0], &certificate).map_err(|differs| Refusal::PlanMismatch {
+            plan.check(forms[0], urls[0], &certificate).map_err(|differs| Refusal::PlanMismatch {
                 what: format!("certificate's {}", differs.what),
                 expected: differs.expected,
                 actual: differs.came,

@@ -10,6 +10,7 @@ use super::{ChangeSet, withdraw};
 
 use crate::limits::BLOCK_TEXT_BYTES_MAX;
 use crate::plan::{Abort, check_not_last, require_grant};
+use crate::read::replay;
 use crate::read::{self, AnyToken};
 use crate::record::{
     AddressClaims, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
@@ -63,7 +64,7 @@ pub(super) fn set(
             Block { by: known.by, at: known.at, reason, message: known.message, ..new }
         }
         None => {
-            let is_stolen = matches!(target, BlockTarget::Id(id) if read::is_stolen(view, id)? && read::uses(view, Feature::StrictBlocks)?);
+            let is_stolen = matches!(target, BlockTarget::Id(id) if read::is_stolen(view, id)? && replay::has(view, Feature::StrictBlocks)?);
             Block {
                 message: message.to_owned(),
                 reason: if is_stolen { Reason::KeyCompromise } else { reason },
@@ -117,7 +118,7 @@ pub(super) fn adds_compromise(
     let BlockTarget::Id(id) = &known.target else { return Ok(false) };
     Ok(reason == Reason::KeyCompromise
         && known.reason != reason
-        && read::uses(change_set.view, Feature::StrictBlocks)?
+        && replay::has(change_set.view, Feature::StrictBlocks)?
         && read::last_admission(change_set.view, id)?.is_some())
 }
 

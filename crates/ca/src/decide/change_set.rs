@@ -13,6 +13,7 @@ use crate::format::Document;
 use crate::limits::{CHANGES_AT_ONCE, CHANGES_KEPT, CHUNK};
 use crate::plan::Abort;
 use crate::read;
+use crate::read::replay;
 use crate::record::meta::{AuditHead, Counters};
 use crate::record::{
     AuditRecord, CertRecord, ClusterState, Event, LifeCycleState, NodeRecord, NodeState, ServiceToken,
@@ -201,7 +202,7 @@ impl<'a> ChangeSet<'a> {
     /// Records the revocation of a certificate of any kind, also for watchers.
     pub(crate) fn put_revocation(&mut self, revocation: Revocation) {
         self.put(Table::Revoked, key::cert(&revocation.cert), &revocation);
-        if self.has_life_cycle() {
+        if replay::has_life_cycle(&self.cluster) {
             self.put(Table::Meta, key::revocation(revocation.not_after, &revocation.cert), &revocation);
         }
         self.change(Change::Revoked(revocation));
@@ -221,17 +222,11 @@ impl<'a> ChangeSet<'a> {
 
     /// Keeps the index of open tokens, so that no event reads all tokens ever made.
     pub(crate) fn index_token(&mut self, expires_at: UnixTime, token: &TokenId, is_open: bool) {
-        match (self.has_life_cycle(), is_open) {
+        match (replay::has_life_cycle(&self.cluster), is_open) {
             (false, _) => {}
             (true, true) => self.mark(Table::Meta, key::open_token(expires_at, token)),
             (true, false) => self.delete(Table::Meta, key::open_token(expires_at, token)),
         }
-    }
-
-    /// Returns true if the cluster uses the feature `life-cycle`. Without it, every decision is that of the versions
-    /// before it (I2).
-    pub(crate) fn has_life_cycle(&self) -> bool {
-        self.cluster.life_cycle.is_some()
     }
 
     /// Returns true if the cluster uses the feature `safe-defaults`. Earlier log entries replay without it (I2).
@@ -259,7 +254,9 @@ impl<'a> ChangeSet<'a> {
     /// Returns all writes, including the updated counters.
     pub(crate) fn finish(mut self) -> Result<Vec<Write>, StoreError> {
         let mut epoch = self.cluster.epoch;
-        if self.sends_bundle || (self.has_life_cycle() && self.changes.len() > CHANGES_AT_ONCE) {
+        if self.sends_bundle
+            || (replay::has_life_cycle(&self.cluster) && self.changes.len() > CHANGES_AT_ONCE)
+        {
             epoch.revision += 1;
             self.delete_changes()?;
         } else if self.wakes_watchers || !self.changes.is_empty() {

@@ -8,6 +8,7 @@ use super::{ChangeSet, withdraw};
 use crate::command::{Command, LifeCycleCommand, Reply, RotateRoot};
 use crate::plan::{Abort, require_grant};
 use crate::read::company::{self, unneeded_signatures};
+use crate::read::replay;
 use crate::read::{self, HolderKind, ends_urls, open_tasks};
 use crate::record::{
     BlockTarget, Cause, Compromise, Event, LifeCycleEvent, OpenTask, RootRotation, Task, Withdrawal,
@@ -95,7 +96,7 @@ pub(super) fn operator_compromised(
     let revoked =
         change_set.revoked_nodes.iter().filter(|other| other.role == Role::Client && *other != node);
     tasks.extend(operators(change_set, revoked)?);
-    if read::uses(change_set.view, Feature::Checklist)? {
+    if replay::has(change_set.view, Feature::Checklist)? {
         withdraw::backups(change_set)?;
     }
     open(change_set, &Cause::Operator(node.id.clone()), tasks)
@@ -392,7 +393,7 @@ fn open(
     cause: &Cause,
     tasks: impl IntoIterator<Item = Task>,
 ) -> Result<(), Abort> {
-    if read::uses(change_set.view, Feature::Checklist)? {
+    if replay::has(change_set.view, Feature::Checklist)? {
         for task in tasks {
             if task == Task::RevokeSignatures
                 && unneeded_signatures(&change_set.after(), change_set.at)?.is_empty()

@@ -3,18 +3,19 @@
 //! A manager would stop at the first command that it cannot decode. So no feature is used before all managers
 //! support it, and no manager without it can join afterwards (`docs/internals/decisions/0011-features.md`).
 
-use certus_pki::{Feature, SpiffeId};
+mod migration;
 
-use super::{ChangeSet, block, incident, journal, withdraw, withdrawal_rows};
+use certus_pki::SpiffeId;
+
+use super::ChangeSet;
 use crate::command::Reply;
-use crate::limits::LISTED_AFTER_EXPIRY;
 use crate::plan::Abort;
-use crate::read::{self, AnyToken};
+use crate::read::{self};
+use crate::record::Event;
 use crate::record::meta::FeaturesInUse;
-use crate::record::{Event, LifeCycleState};
 use crate::refusal::Refusal;
 use crate::store::Table;
-use crate::tables::{META_FEATURES, META_LIFE_CYCLE, key};
+use crate::tables::META_FEATURES;
 
 /// Puts a feature into use. `members` are the managers that confirmed the feature; a manager that joined
 /// later has not.
@@ -46,53 +47,7 @@ pub(super) fn enable(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<()
     names.push(feature.to_owned());
     names.sort_unstable();
     change_set.put(Table::Meta, META_FEATURES.to_vec(), &FeaturesInUse { names });
-    if feature == Feature::Withdrawals.name() {
-        read::implied_blocks(change_set.view, change_set.at)?
-            .iter()
-            .for_each(|one| withdrawal_rows::put_block(change_set, one));
-        return incident::begin(change_set);
-    }
-    if feature == Feature::StrictBlocks.name() {
-        for (node, thief) in read::replaced_after_theft(change_set.view)? {
-            block::hand_over::take_id(change_set, &node, &thief);
-        }
-    }
-    if feature == Feature::Journal.name() {
-        journal::begin(change_set);
-    }
-    if feature == Feature::LifeCycle.name() { begin_life_cycle(change_set) } else { Ok(()) }
-}
-
-/// Writes the rows that the feature `life-cycle` keeps from now on, for what exists already.
-fn begin_life_cycle(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    let revocations = read::revocations_from(
-        change_set.view,
-        &change_set.cluster,
-        change_set.cluster.last_at.minus(LISTED_AFTER_EXPIRY),
-    )?;
-    let longest_lifetime = change_set.cluster.longest_lifetime();
-    let state =
-        LifeCycleState { operator_lifetime: None, key_type: None, longest_lifetime, salts: Vec::new() };
-    change_set.put(Table::Meta, META_LIFE_CYCLE.to_vec(), &state);
-    change_set.cluster.life_cycle = Some(state);
-    for revocation in revocations {
-        change_set.put(Table::Meta, key::revocation(revocation.not_after, &revocation.cert), &revocation);
-    }
-    for token in read::open_tokens(change_set.view, change_set.at)? {
-        match token {
-            _ if token.withdrawn_since(change_set.view)?.is_some() => withdraw::token(change_set, token),
-            AnyToken::Node(token) => change_set.index_token(token.expires_at, &token.token, true),
-            AnyToken::Service(token) => change_set.index_token(token.expires_at, &token.token, true),
-        }
-    }
-    super::service::series::begin(change_set)?;
-    let Some(rotation) = read::root_rotation(change_set.view)? else { return Ok(()) };
-    let before = rotation.before.into_iter().flat_map(|before| before.intermediates);
-    for issuer in rotation.trusted.intermediates.into_iter().chain(before).filter(|ca| ca.path_len == Some(0))
-    {
-        withdraw::remember_issuer_cert(change_set, &issuer);
-    }
-    Ok(())
+    migration::migrate(change_set, feature)
 }
 
 /// Refuses a new manager that does not support a feature in use.

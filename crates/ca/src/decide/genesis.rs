@@ -111,7 +111,7 @@ fn check_initial_cert(
     };
     // If there is a public URL, the next command records it.
     let url = PublicUrl::of(&certificate);
-    plan.check_as(form, url.as_ref(), &certificate).map_err(|differs| Refusal::PlanMismatch {
+    plan.check(form, url.as_ref(), &certificate).map_err(|differs| Refusal::PlanMismatch {
         what: format!("{what}: {}", differs.what),
         expected: differs.expected,
         actual: differs.came,

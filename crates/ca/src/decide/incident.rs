@@ -6,6 +6,7 @@ use super::withdrawal_rows::put_suspension;
 use super::{ChangeSet, block};
 use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{Abort, require_grant};
+use crate::read::replay;
 use crate::read::{self, Credential};
 use crate::record::{AccountId, Event, Incident, LifeCycleEvent, NodeState, Suspendable, Suspension};
 use crate::refusal::Refusal;
@@ -35,7 +36,7 @@ fn open_named(
     name: String,
     continues_since: Option<UnixTime>,
 ) -> Result<(), Abort> {
-    if change_set.incident.is_some() || !read::uses(change_set.view, Feature::Withdrawals)? {
+    if change_set.incident.is_some() || !replay::has(change_set.view, Feature::Withdrawals)? {
         return Ok(());
     }
     let all = read::incidents(change_set.view)?;
@@ -74,7 +75,7 @@ pub(super) fn recover(
     Ok(numbers)
 }
 
-fn put(change_set: &mut ChangeSet<'_>, incident: &Incident) {
+pub(super) fn put(change_set: &mut ChangeSet<'_>, incident: &Incident) {
     change_set.put(Table::Meta, key::incident(incident.number), incident);
 }
 
@@ -91,16 +92,6 @@ pub(super) fn confirm_named(change_set: &mut ChangeSet<'_>, credential: Credenti
     for incident in read::open_incidents(change_set.view, credential)? {
         let confirmed = Some((change_set.at, change_set.next_audit_number()));
         put_suspension(change_set, credential, Suspension { incident, confirmed });
-    }
-    Ok(())
-}
-
-/// Writes the incidents of earlier versions, when the feature comes into use.
-pub(super) fn begin(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    let (incidents, suspensions) = read::implied_incidents(change_set.view)?;
-    incidents.iter().for_each(|incident| put(change_set, incident));
-    for (credential, incident) in suspensions {
-        put_suspension(change_set, credential, Suspension { incident, confirmed: None });
     }
     Ok(())
 }
@@ -126,7 +117,7 @@ impl Confirmation {
         if since > change_set.at.plus(PLAN_TOLERANCE) {
             return Err(Refusal::out_of_bounds("time of the intrusion", "one in the past", since).into());
         }
-        let incidents = match read::uses(change_set.view, Feature::Withdrawals)? {
+        let incidents = match replay::has(change_set.view, Feature::Withdrawals)? {
             true => Some(read::confirmed_incidents(change_set.view, kind, names, since)??),
             false => None,
         };

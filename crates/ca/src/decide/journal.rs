@@ -221,12 +221,6 @@ fn ended_keys(
     Ok((node.role != Role::Manager && !is_routine).then_some(Withdrawal::Keys { node }))
 }
 
-/// Begins the journal, when the feature comes into use.
-pub(super) fn begin(change_set: &mut ChangeSet<'_>) {
-    let head = JournalHead { bytes: 0, complete_from: change_set.cluster.epoch, revocations: 0 };
-    change_set.put(Table::Meta, META_JOURNAL_HEAD.to_vec(), &head);
-}
-
 /// Writes entries, each with its [`returned_by`](JournalRow::returned_by), and deletes the oldest to make room. No two have the same
 /// subject and generation. Each reaches the nodes with a revision.
 pub(super) fn append(

@@ -20,6 +20,7 @@ use super::incident::Confirmation;
 use super::{ChangeSet, block, checklist, restore, root_rotation, service, token, withdraw};
 use crate::command::{CreateToken, LifeCycleCommand, Reply};
 use crate::plan::{Abort, require_grant};
+use crate::read::replay;
 use crate::read::{self, Holder, IssuerState, IssuerView};
 use crate::record::{BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, Origin, Since, Suspendable};
 use crate::refusal::Refusal;
@@ -29,7 +30,7 @@ use crate::tables::{META_LAST_BACKUP, key};
 pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand) -> Result<Reply, Abort> {
     let by = command.by();
     change_set.require_active(by)?;
-    if command.feature().is_some() && !change_set.has_life_cycle() {
+    if command.feature().is_some() && !replay::has_life_cycle(&change_set.cluster) {
         let feature = Feature::LifeCycle.name().to_owned();
         return Err(Refusal::FeatureUnknown { node: by.clone(), feature }.into());
     }

@@ -11,6 +11,7 @@ use crate::command::{RegisterManager, Reply};
 use crate::limits::{ADDRESS_BYTES_MAX, MANAGERS_MAX, PAGE_MAX};
 use crate::plan::{Abort, check_not_last};
 use crate::read;
+use crate::read::replay;
 use crate::record::{Compromise, Event, IssuerRecord, ManagerRecord};
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -30,7 +31,7 @@ pub(super) fn register(
         return Err(Refusal::NotAManager { node: node.identity }.into());
     }
     check_address(&registration.address)?;
-    if change_set.has_life_cycle()
+    if replay::has_life_cycle(&change_set.cluster)
         && let Some(since) = read::Holder::of_node(change_set.view, node)?.forgotten_from(change_set.view)?
         && since < change_set.at
     {
@@ -53,7 +54,7 @@ pub(super) fn register(
     }
     // The report of a stolen manager that was on no record must not count for its successor.
     if read::compromise(change_set.view, &registration.node)?.is_some()
-        && read::uses(change_set.view, Feature::Journal)?
+        && replay::has(change_set.view, Feature::Journal)?
     {
         change_set.delete(Table::Meta, key::compromise(&registration.node));
     }
@@ -142,12 +143,12 @@ pub(super) fn remove(
     let reason = if compromised { Reason::KeyCompromise } else { Reason::CessationOfOperation };
     let certs = withdraw::node(change_set, &record, reason)?;
     let manager = read::manager(change_set.view, node)?;
-    if compromised && change_set.has_life_cycle() {
+    if compromised && replay::has_life_cycle(&change_set.cluster) {
         let compromise = contain_compromise(change_set, node, by)?;
         change_set.put(Table::Meta, key::compromise(node), &compromise);
     }
     if let Some(manager) = &manager {
-        if compromised && !change_set.has_life_cycle() {
+        if compromised && !replay::has_life_cycle(&change_set.cluster) {
             distrust(change_set, &manager.issuers)?;
             service::distrust_issuers(change_set, node, change_set.at)?;
         }
@@ -210,7 +211,7 @@ pub(super) fn distrust_issuers(
     let present = all.iter().filter(|manager| manager.removed_at.is_none());
     let kept: Vec<Sha256> = present.flat_map(|manager| manager.issuers.iter().copied()).collect();
     let mine: Vec<Sha256> = removed.issuers.iter().copied().filter(|key| !kept.contains(key)).collect();
-    let issuers = if change_set.has_life_cycle() {
+    let issuers = if replay::has_life_cycle(&change_set.cluster) {
         withdraw::issuers(change_set, |issuer| issuer.member == Some(member))?
     } else {
         service::distrust_issuers(change_set, &removed.node, removed.removed_at.unwrap_or(change_set.at))?;

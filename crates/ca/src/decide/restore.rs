@@ -10,6 +10,7 @@ use crate::command::{BeginGeneration, Reply, UnrecordedCert};
 use crate::limits::{CHUNK, GENERATION_MAX};
 use crate::plan::Abort;
 use crate::read;
+use crate::read::replay;
 use crate::record::meta::Counters;
 use crate::record::{
     CertRecord, Event, Hold, IssueReason, ManagerRecord, NodeState, Restore, Since, Task, TokenRecord,
@@ -50,11 +51,11 @@ fn enter_generation(
     let from = change_set.cluster.epoch;
     let data_at = backup_made_at.unwrap_or(change_set.cluster.last_at);
     remove_other_managers(change_set, by)?;
-    if change_set.has_life_cycle() {
+    if replay::has_life_cycle(&change_set.cluster) {
         withdraw::joining_managers(change_set, Some(by))?;
     }
     let to = begin_generation(change_set, generation)?;
-    if read::uses(change_set.view, Feature::Journal)? {
+    if replay::has(change_set.view, Feature::Journal)? {
         let managers =
             read::managers(change_set.view)?.into_iter().filter(|manager| manager.removed_at.is_none());
         let before = read::journal::restore_of(change_set.view, from.generation)?;
@@ -85,7 +86,7 @@ fn enter_generation(
         change_set.audit(Some(by.clone()), Event::Recovered { from, to }, None);
         return Ok(Reply::Recovered { epoch: to });
     };
-    if change_set.has_life_cycle() {
+    if replay::has_life_cycle(&change_set.cluster) {
         change_set.put(Table::Meta, META_LAST_BACKUP.to_vec(), &Since { at: made_at });
     }
     let tokens = revoke_all_tokens(change_set)?;

@@ -6,6 +6,7 @@ use super::{ChangeSet, adopt, block, service, withdraw};
 use crate::command::{Reply, Target};
 use crate::plan::{Abort, check_not_last};
 use crate::read;
+use crate::read::replay;
 use crate::record::{BlockTarget, Event, NodeRecord, NodeState};
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -32,7 +33,7 @@ fn revoke_node(
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
     let record = match active_node(change_set, node) {
-        Err(Abort::Refused(why)) if read::uses(change_set.view, Feature::Withdrawals)? => {
+        Err(Abort::Refused(why)) if replay::has(change_set.view, Feature::Withdrawals)? => {
             return block_inactive(change_set, node, reason, by, *why);
         }
         // A person whose login has ended can be blocked too.
@@ -50,8 +51,8 @@ fn revoke_node(
     let certs = withdraw::node(change_set, &record, reason)?;
     // Before the command `Forget`, managers forgot a node by revoking it.
     if by.role == Role::Manager
-        && !change_set.has_life_cycle()
-        && read::uses(change_set.view, Feature::ClusterPolicy)?
+        && !replay::has_life_cycle(&change_set.cluster)
+        && replay::has(change_set.view, Feature::ClusterPolicy)?
     {
         change_set.mark(Table::Meta, key::forgotten(node));
     }

@@ -8,6 +8,7 @@ use super::{ChangeSet, root_rotation};
 use crate::command::Reply;
 use crate::limits::ROOT_KEY_SEALED_MAX;
 use crate::plan::Abort;
+use crate::read::replay;
 use crate::read::{self, IssuerPurpose, IssuerState, IssuerView};
 use crate::record::{Event, RootRecord};
 use crate::refusal::Refusal;
@@ -31,7 +32,7 @@ pub(super) fn take_offline(
     if record.is_offline() {
         return Err(Refusal::RootOffline { root: *root }.into());
     }
-    if change_set.has_life_cycle() {
+    if replay::has_life_cycle(&change_set.cluster) {
         require_service_issuers_below(change_set, &record.key_id())?;
     }
     put(change_set, RootRecord { key_sealed: Vec::new(), ..record });

@@ -10,6 +10,7 @@ use super::{ChangeSet, withdraw};
 use crate::command::{Reply, RotateRoot};
 use crate::limits::{CROSS_CERTIFICATES_MAX, FORMER_ROOTS_MAX, ROOT_KEY_SEALED_MAX};
 use crate::plan::Abort;
+use crate::read::replay;
 use crate::read::{self, AnyToken, company};
 use crate::record::{ChainRoot, Event, IssuerRecord, RootRecord, RootRotation};
 use crate::refusal::Refusal;
@@ -104,7 +105,7 @@ pub(super) fn begin(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot) -> Resu
     let key_sealed = rotate.key_sealed.clone();
     put_root(change_set, &RootRecord { key_hash: signing, der, not_after, active: true, key_sealed });
     let tokens = match compromised {
-        true if change_set.has_life_cycle() => contain_compromise(change_set)?,
+        true if replay::has_life_cycle(&change_set.cluster) => contain_compromise(change_set)?,
         true => revoke_tokens(change_set, |pinned| *pinned != signing)?,
         false => 0,
     };
@@ -132,7 +133,7 @@ pub(super) fn end_former_root(change_set: &mut ChangeSet<'_>, signing: &Sha256) 
     let (mut rotation, former) = unfinished_rotation(change_set, signing)?;
     let signing = rotation.signing;
     // The leader finishes a rotation by itself, also if the clocks are ahead. The issuers need their path afterwards.
-    if !read::uses(change_set.view, Feature::TimeCorrection)? {
+    if !replay::has(change_set.view, Feature::TimeCorrection)? {
         rotation.trusted = rotation.trusted.without_expired(change_set.at);
     }
     rotation.trusted.roots.retain(|root| root.key_hash() == signing);
@@ -213,7 +214,7 @@ pub(super) fn undo(change_set: &mut ChangeSet<'_>, signing: &Sha256, by: &Spiffe
     if let Some(undone) = undone {
         let undone_id = undone.key_id();
         retire_by_plan(change_set, undone);
-        if change_set.has_life_cycle() {
+        if replay::has_life_cycle(&change_set.cluster) {
             change_set.put(
                 Table::Meta,
                 key::undone_root(&undone_id),
@@ -339,7 +340,7 @@ fn older_issuers(
 
 /// Returns the issuers for services. An offline root cannot sign them again. Earlier versions leave them out.
 fn service_issuers(change_set: &ChangeSet<'_>) -> Result<Vec<Certificate>, Abort> {
-    if !read::uses(change_set.view, Feature::Journal)? {
+    if !replay::has(change_set.view, Feature::Journal)? {
         return Ok(Vec::new());
     }
     let all = read::service_issuers(change_set.view)?.into_iter();
@@ -420,7 +421,7 @@ fn revoke_tokens(change_set: &mut ChangeSet<'_>, matches: impl Fn(&Sha256) -> bo
 /// Records that a root was retired by a planned rotation. External clients may still trust it, so its CRL is still
 /// served.
 fn retire_by_plan(change_set: &mut ChangeSet<'_>, record: RootRecord) {
-    if change_set.has_life_cycle() {
+    if replay::has_life_cycle(&change_set.cluster) {
         change_set.mark(Table::Meta, key::former_root(&record.key_hash));
     }
     retire(change_set, record);

@@ -20,6 +20,7 @@ use crate::command::{
 use crate::limits::{CONTACT_BYTES_MAX, CONTACTS_MAX};
 use crate::plan::{Abort, charge, existing_account, open_account};
 use crate::read;
+use crate::read::replay;
 use crate::record::{
     AccountId, ChainRoot, Event, ServiceAccount, ServiceCert, ServiceEvent, ServiceIssuer, ServiceToken,
     Suspendable, TokenOptions,
@@ -221,7 +222,9 @@ fn add_issuer(change_set: &mut ChangeSet<'_>, der: &[u8], by: &SpiffeId) -> Resu
     let root = read::signing_root(change_set.view)?.ok_or_else(missing)?;
     check_issuer(&issuer, &parse_certificate("root", &root.der)?)?;
     // Earlier versions accept only a critical constraint.
-    let is_known = |issuer: &Issuer| change_set.has_life_cycle() || issuer.has_critical_name_constraints();
+    let is_known = |issuer: &Issuer| {
+        replay::has_life_cycle(&change_set.cluster) || issuer.has_critical_name_constraints()
+    };
     if !Issuer::from_der(der).is_ok_and(|issuer| issuer.is_for_services() && is_known(&issuer)) {
         return Err(Refusal::mismatch("issuer", "one that may sign no URI", "another").into());
     }
@@ -231,7 +234,7 @@ fn add_issuer(change_set: &mut ChangeSet<'_>, der: &[u8], by: &SpiffeId) -> Resu
     if is_taken || read::issuer(change_set.view, &key_hash)?.is_some() {
         return Err(Refusal::AlreadyExists { what: format!("issuer {}", key_hash.short()) }.into());
     }
-    if let Some(known) = known.as_ref().filter(|_| change_set.has_life_cycle()) {
+    if let Some(known) = known.as_ref().filter(|_| replay::has_life_cycle(&change_set.cluster)) {
         remember_chains(change_set, &parse_certificate("issuer", &known.der)?)?;
     }
     let record = ServiceIssuer {
@@ -340,7 +343,7 @@ fn change_account(
         AccountChange::Deactivate => existing_account(change_set.view, id)?,
         _ => open_account(change_set.view, id)?,
     };
-    if change_set.has_life_cycle() && *change != AccountChange::Deactivate {
+    if replay::has_life_cycle(&change_set.cluster) && *change != AccountChange::Deactivate {
         account = charge(account, change_set.at)?;
     }
     match change {

@@ -293,19 +293,20 @@ fn time_does_not_go_back() {
 #[test]
 fn every_change_has_an_audit_record() {
     let mut world = World::initialised();
+    let before = crate::audit(&world.store, None, 100).unwrap().items.len();
     let node = world.worker(1, "web-1");
     world.revoke(crate::Target::Node(node.identity.clone())).unwrap();
     world.revoke(crate::Target::Node(node.identity.clone())).unwrap_err();
     let page = crate::audit(&world.store, None, 100).unwrap();
     let refused: Vec<_> = page.items.iter().map(|record| record.refused).collect();
-    assert_eq!(refused, [None, None, None, None, Some(error_code::ALREADY_REVOKED)]);
+    assert_eq!(refused[before..], [None, None, None, Some(error_code::ALREADY_REVOKED)]);
     for pair in page.items.windows(2) {
         assert_eq!(pair[1].previous, certus_pki::Sha256::of(&crate::format::encode_audit(&pair[0])));
         assert_eq!(pair[1].number, pair[0].number + 1);
     }
     let begin = crate::before_last(&world.store, 2).unwrap();
-    assert_eq!(crate::audit(&world.store, begin.as_ref(), 100).unwrap().items, page.items[3..]);
-    assert_eq!(crate::before_last(&world.store, 9).unwrap(), None);
+    assert_eq!(crate::audit(&world.store, begin.as_ref(), 100).unwrap().items, page.items[before + 2..]);
+    assert_eq!(crate::before_last(&world.store, 99).unwrap(), None);
     let state = crate::node(&world.store, &node.identity).unwrap().unwrap().state;
     assert!(matches!(state, NodeState::Revoked { at, .. } if at == UnixTime::from_secs(START.secs())));
 }

@@ -7,6 +7,7 @@ use super::{ChangeSet, block, service};
 use crate::command::{CreateToken, Reply};
 use crate::plan::{Abort, check_company_names, check_confirmed, require_grant};
 use crate::read;
+use crate::read::replay;
 use crate::record::{BlockTarget, Event, LifeCycleEvent, NodeRecord, TokenRecord, TokenSubject};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
@@ -15,7 +16,7 @@ use crate::tables::key;
 pub(super) fn create(change_set: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Reply, Abort> {
     let creator = change_set.require_active(&create.by)?;
     check_grant(change_set.view, &creator, create)?;
-    if change_set.has_life_cycle() {
+    if replay::has_life_cycle(&change_set.cluster) {
         require_grant(change_set.view, &create.by, read::grant_to_admit(create.role))?;
     }
     check_bounds(create)?;
@@ -78,7 +79,7 @@ pub(super) fn hand_over(
 pub(super) fn creation_event(view: &dyn View, create: &CreateToken) -> Result<Event, StoreError> {
     let CreateToken { secret_hash, role, id, grant, uses, replace, sans: names, .. } = create.clone();
     let token = TokenId::from(secret_hash);
-    Ok(match (replace || !names.is_empty()) && read::uses(view, Feature::LifeCycle)? {
+    Ok(match (replace || !names.is_empty()) && replay::has(view, Feature::LifeCycle)? {
         true => {
             Event::LifeCycle(LifeCycleEvent::TokenCreated { token, role, id, grant, uses, replace, names })
         }

@@ -14,6 +14,7 @@ pub(super) use self::exposed_tokens::{account_token, exposed_tokens, join_tokens
 pub(super) use self::issuers::{issuer, issuers, recover_issuer_certs, remember_issuer_cert};
 use super::{ChangeSet, withdrawal_rows};
 use crate::plan::Abort;
+use crate::read::replay;
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit};
 use crate::record::{
     Admission, AdmissionRule, Block, BlockTarget, CertOrigin, NodeRecord, NodeState, Receipt, RuleRecord,
@@ -74,14 +75,14 @@ pub(super) fn revoke_nodes(
         end_record(change_set, record, reason)?;
         change_set.revoked_nodes.insert(record.identity.clone());
         change_set.change(Change::Direct { node: record.identity.clone(), directive: Directive::Removed });
-        if change_set.has_life_cycle()
+        if replay::has_life_cycle(&change_set.cluster)
             && Holder::of_node(change_set.view, record.clone())?.kind() == HolderKind::Pod
             && let Some(newest) = read::cert(change_set.view, &record.newest)?
         {
             change_set.mark(Table::Meta, key::revoked_pod(newest.not_after, &record.identity));
         }
     }
-    if change_set.has_life_cycle() && !records.is_empty() {
+    if replay::has_life_cycle(&change_set.cluster) && !records.is_empty() {
         let revoked: std::collections::BTreeSet<&SpiffeId> =
             records.iter().map(|record| &record.identity).collect();
         tokens(change_set, |token| {
@@ -249,7 +250,7 @@ pub(super) fn lost_names(
     worker: &NodeRecord,
     names: &[San],
 ) -> Result<(), Abort> {
-    if worker.sans == names || !read::uses(change_set.view, Feature::GrantedNames)? {
+    if worker.sans == names || !replay::has(change_set.view, Feature::GrantedNames)? {
         return Ok(());
     }
     for cert in read::dependents(change_set.view, &worker.identity, change_set.at)? {
@@ -300,7 +301,7 @@ pub(super) fn stolen_keys(
     reason: Reason,
     revoked: &[CertId],
 ) -> Result<(), Abort> {
-    if reason != Reason::KeyCompromise || keys.is_empty() || !change_set.has_life_cycle() {
+    if reason != Reason::KeyCompromise || keys.is_empty() || !replay::has_life_cycle(&change_set.cluster) {
         return Ok(());
     }
     let keys: std::collections::BTreeSet<&Sha256> = keys.iter().collect();
@@ -346,7 +347,7 @@ pub(super) fn tokens_above(
     operator: &SpiffeId,
     grant: Grant,
 ) -> Result<(), Abort> {
-    if !change_set.has_life_cycle() || operator.role != Role::Client {
+    if !replay::has_life_cycle(&change_set.cluster) || operator.role != Role::Client {
         return Ok(());
     }
     for open in
@@ -393,7 +394,7 @@ pub(super) fn rules(
 
 /// Notes that no backup so far can be used: it has keys that a thief has too.
 pub(super) fn backups(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    if read::uses(change_set.view, Feature::Journal)? {
+    if replay::has(change_set.view, Feature::Journal)? {
         change_set.delete(Table::Meta, crate::tables::META_LAST_BACKUP.to_vec());
     }
     Ok(())

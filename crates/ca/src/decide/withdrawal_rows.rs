@@ -4,6 +4,7 @@ use certus_pki::{Feature, Reason, SpiffeId};
 
 use super::ChangeSet;
 use crate::plan::Abort;
+use crate::read::replay;
 use crate::read::{self, Credential};
 use crate::record::{Block, BlockTarget, Suspension};
 use crate::store::Table;
@@ -15,7 +16,7 @@ pub(super) fn block_for_id(
     id: &SpiffeId,
     reason: Reason,
 ) -> Result<Option<Block>, Abort> {
-    if !read::uses(change_set.view, Feature::Withdrawals)? {
+    if !replay::has(change_set.view, Feature::Withdrawals)? {
         return Ok(None);
     }
     let by = change_set.by.clone().unwrap_or_else(|| id.clone());

@@ -2,7 +2,8 @@
 
 use certus_pki::cert::CertificateError;
 use certus_pki::{
-    CertId, Certificate, Change, Delta, Directive, ErrorCode, IssuerRef, Revocation, Root, TrustedRoots,
+    CertId, Certificate, Change, Delta, Directive, ErrorCode, Feature, IssuerRef, Revocation, Root,
+    TrustedRoots,
 };
 
 use super::{Document, Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
@@ -136,14 +137,17 @@ impl Document for CertId {
     const KIND: u8 = 0x10;
 }
 
-/// An older version would ignore the rows of blocks. So with that feature this row has a version that it cannot read,
-/// also in a backup.
+/// An older version would ignore the rows of blocks, and apply log entries by its own rules. So `withdrawals`, and each
+/// feature after the baseline, gives this row a version that it cannot read, also in a backup.
 impl Document for FeaturesInUse {
     const KIND: u8 = 0x1f;
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
 
     fn version(&self) -> u8 {
-        1 + u8::from(self.names.iter().any(|name| name == certus_pki::Feature::Withdrawals.name()))
+        let raises =
+            |feature: &&Feature| **feature == Feature::Withdrawals || **feature > Feature::LAST_OF_BASELINE;
+        let is_used = |feature: &&Feature| self.names.iter().any(|name| name == feature.name());
+        Feature::KNOWN.iter().filter(raises).filter(is_used).fold(1, |version, _| version + 1)
     }
 }
 

@@ -25,7 +25,7 @@ use certus_pki::{Delta, Lifetime, San, Sha256, UnixTime, error_code};
 use proptest::prelude::*;
 
 use super::*;
-use crate::command::{CreateToken, JoinRequest, Target};
+use crate::command::{CreateToken, JoinRequest};
 use crate::limits::{BYTES_MAX, ITEMS_MAX};
 use crate::record::Event;
 use crate::store::MemStore;
@@ -120,33 +120,17 @@ fn the_log_of_the_first_release_leads_to_the_same_state() {
     assert_eq!(replay("log.hex", LOG), 7);
 }
 
-/// That version wrote these logs and hashes. They have the events that the feature `life-cycle` decides differently.
+/// Each version wrote its logs and hashes from the scenarios of its own tests, with some features and with all.
 #[test]
-fn the_logs_of_the_second_release_lead_to_the_same_states() {
-    let logs = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/b521768a")).unwrap();
-    let replayed = logs
-        .map(|log| log.unwrap().path())
-        .map(|log| replay(&log.display().to_string(), &std::fs::read_to_string(&log).unwrap()));
-    assert!(replayed.sum::<usize>() > 30);
-}
-
-/// Shows how `log.hex` was made: a short life cycle with one command of each kind.
-#[test]
-fn the_golden_log_can_be_reproduced() {
-    use crate::tests::{World, key};
-    let mut world = World::initialised();
-    let held = world.worker(1, "web-1");
-    world.renew(&held.identity, held.cert, &key()).unwrap();
-    world.direct(&held.identity).unwrap();
-    world.add_issuer(Lifetime::from_days(300)).unwrap();
-    world.revoke(Target::Node(held.identity.clone())).unwrap();
-    world.revoke(Target::Node(held.identity)).unwrap_err();
-    let mut lines: Vec<String> = Vec::new();
-    for (at, command) in &world.log {
-        lines.push(format!("{} {}", at.secs(), hex(&encode_command(command))));
+fn i2_the_logs_of_later_releases_lead_to_the_same_states() {
+    for (release, commands_min) in [("b521768a", 30), ("bed0901b", 200), ("92e5d544", 400)] {
+        let logs =
+            std::fs::read_dir(format!("{}/tests/golden/{release}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let replayed = logs
+            .map(|log| log.unwrap().path())
+            .map(|log| replay(&log.display().to_string(), &std::fs::read_to_string(&log).unwrap()));
+        assert!(replayed.sum::<usize>() > commands_min, "{release}");
     }
-    lines.push(format!("state {}", state_hash(&world.store).unwrap()));
-    assert_eq!(lines.len(), LOG.lines().count(), "log.hex could be:\n{}", lines.join("\n"));
 }
 
 #[test]

@@ -322,10 +322,6 @@ impl Comparison<'_> {
         tokens.extend(
             self.written::<ServiceToken>(Table::Meta, META_SERVICE_TOKEN)?.into_iter().map(AnyToken::Service),
         );
-        // Without the feature, a token closes although nothing is written to it.
-        if read::cluster(self.after)?.is_some_and(|cluster| cluster.life_cycle.is_none()) {
-            tokens.extend(read::open_tokens(self.after, self.now)?);
-        }
         for token in tokens {
             let credential = token.credential();
             let was_open = read::permits(self.before, credential, self.now)? == Permit::Open;

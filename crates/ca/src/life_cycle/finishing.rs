@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_pki::{CertId, Lifetime, SpiffeId, UnixTime};
+use certus_pki::{CertId, SpiffeId, UnixTime};
 
 use super::standing::{Acceptance, Notice, Standings};
 use crate::read::{self, Holder};
@@ -10,21 +10,13 @@ use crate::record::{ChainRoot, ServiceCert, ServiceHolder};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, key};
 
-/// How long a worker of an earlier version has to reload a program, or to report that it cannot: the default limit of
-/// `then`, and a check.
-pub const OLDER_RELOADS_WITHIN: Lifetime = Lifetime::from_secs(75);
-
 /// What the connected workers say of the certificates of their programs and workloads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// The certificates that each worker's programs have or still serve. `None` for a worker of an earlier version.
-    pub reported: BTreeMap<SpiffeId, Option<BTreeSet<CertId>>>,
+    /// The certificates that each worker's programs have or still serve.
+    pub reported: BTreeMap<SpiffeId, BTreeSet<CertId>>,
     /// The workers with a program that lacks the signing root.
     pub without_root: BTreeSet<SpiffeId>,
-    /// The workers of an earlier version with a program whose reload or check fails.
-    pub older_failing: BTreeSet<SpiffeId>,
-    /// True if the log records which workers have followed. Without that, a renewal counts as installed.
-    pub is_recorded: bool,
 }
 
 impl Usage {
@@ -37,13 +29,10 @@ impl Usage {
             return is_newest || matches!(cert.holder, ServiceHolder::Manual { .. });
         };
         match self.reported.get(worker) {
-            Some(Some(in_use)) => in_use.contains(&cert.cert),
-            Some(None) => {
-                is_newest || (is_program && (one.was_just_replaced || self.older_failing.contains(worker)))
-            }
+            Some(in_use) => in_use.contains(&cert.cert),
             None if has_followed => false,
             // The worker may have left before its program took the successor.
-            None => is_newest || (self.is_recorded && is_program),
+            None => is_newest || is_program,
         }
     }
 }
@@ -53,7 +42,6 @@ struct Outdated {
     cert: ServiceCert,
     /// True if the log says that its worker has followed to the signing root.
     has_followed: bool,
-    was_just_replaced: bool,
 }
 
 /// Returns the valid certificates that may be in use and that lead to the former root only. A rotation does not finish
@@ -92,10 +80,7 @@ fn outdated(view: &dyn View, now: UnixTime) -> Result<Vec<Outdated>, StoreError>
         {
             let row = cert.holder.parent().map(key::followed_root);
             let followed = row.map(|row| get::<ChainRoot>(view, Table::Meta, &row)).transpose()?.flatten();
-            let successor = cert.replaced_by.map(|id| read::service_cert(view, &id)).transpose()?.flatten();
             found.push(Outdated {
-                was_just_replaced: successor
-                    .is_some_and(|next| now < next.issued_at.plus(OLDER_RELOADS_WITHIN)),
                 cert,
                 has_followed: followed.is_some_and(|root| Some(root.root_id) == signing),
             });

@@ -39,9 +39,7 @@ pub fn next_steps(view: &dyn View, presence: &Presence, now: UnixTime) -> Result
     let mut steps = Vec::new();
     let issuers = read::all_issuers(view, now)?;
     for issuer in &issuers {
-        if matches!(issuer.state, IssuerState::Retiring { until } if until < now)
-            && cluster.life_cycle.is_some()
-        {
+        if matches!(issuer.state, IssuerState::Retiring { until } if until < now) {
             steps.push(LifeCycleCommand::RetireIssuer { issuer: issuer.key_hash, by: by() }.into());
         }
     }
@@ -59,17 +57,13 @@ pub fn next_steps(view: &dyn View, presence: &Presence, now: UnixTime) -> Result
             && finish_waits_for(view, usage, now)?.is_empty()
         {
             steps.push(Command::FinishRootRotation { signing: root, by: by() });
-        } else if usage.is_recorded {
+        } else {
             for workers in new_followers(view, usage, now)?.chunks(STEPS_AT_ONCE) {
                 steps.push(
                     LifeCycleCommand::RecordFollowers { root, workers: workers.to_vec(), by: by() }.into(),
                 );
             }
         }
-    }
-    if cluster.life_cycle.is_none() {
-        let outdated = read::outdated_tokens(view, now)?.into_iter();
-        steps.extend(outdated.map(|token| Command::RevokeToken { token, by: by() }));
     }
     let has_ended_issuer =
         issuers.iter().any(|issuer| issuer.state != IssuerState::Signing && issuer.not_after >= now);
@@ -149,7 +143,6 @@ fn forget(
     now: UnixTime,
 ) -> Result<Vec<Command>, StoreError> {
     let by = || presence.leader.clone();
-    let has_policy = read::uses(view, Feature::ClusterPolicy)?;
     let command = |node: SpiffeId| {
         let Some(holder) = read::node_holder(view, &node)? else { return Ok(None) };
         let is_there = presence.connected.contains(&node) || presence.waiting.contains(&node);
@@ -161,20 +154,7 @@ fn forget(
         if now.secs_since(presence.leads_since) < lifetime.min(FORGETS_AFTER_LEADING.secs().into()) {
             return Ok(None);
         }
-        Ok(match &holder {
-            _ if cluster.life_cycle.is_some() => Some(LifeCycleCommand::Forget { node, by: by() }.into()),
-            // With the policy, earlier versions record a revocation by a manager as forgetting.
-            Holder::Node(HolderKind::Worker | HolderKind::Pod, record)
-                if has_policy && record.state == NodeState::Active =>
-            {
-                Some(Command::Revoke {
-                    target: Target::Node(node),
-                    reason: Reason::CessationOfOperation,
-                    by: by(),
-                })
-            }
-            _ => None,
-        })
+        Ok(Some(LifeCycleCommand::Forget { node, by: by() }.into()))
     };
     let joining: BTreeSet<SpiffeId> =
         read::joining_managers(view)?.into_iter().map(|node| node.identity).collect();

@@ -4,6 +4,7 @@ use certus_pki::{Feature, Role, SpiffeId, UnixTime};
 
 use super::Abort;
 
+use crate::read::replay;
 use crate::read::{self, AnyToken, HolderKind, Permit};
 use crate::record::{Admission, Block, BlockTarget, TokenRecord};
 use crate::store::{StoreError, View};
@@ -32,7 +33,7 @@ pub(crate) enum TokenUsers {
 impl TokenUsers {
     /// Returns the rule for the next log entry.
     pub(crate) fn in_log(view: &dyn View) -> Result<TokenUsers, StoreError> {
-        Ok(match (read::uses(view, Feature::HandOver)?, read::uses(view, Feature::SafeDefaults)?) {
+        Ok(match (replay::has(view, Feature::HandOver)?, read::uses(view, Feature::SafeDefaults)?) {
             (true, true) => TokenUsers::Named,
             (true, false) => TokenUsers::Former,
             (false, _) => TokenUsers::Any,

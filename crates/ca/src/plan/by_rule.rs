@@ -10,6 +10,7 @@ use super::{
 use crate::command::{IssueDecision, RenewRequest, RuleRequest};
 use crate::limits::{CERTS_PER_NODE_MAX, TOKEN_REMEMBERED};
 use crate::read;
+use crate::read::replay;
 use crate::record::{
     Admission, Block, CertRecord, ClusterState, NodeRecord, NodeState, Terms, TokenRecord, UsedToken,
 };
@@ -124,7 +125,7 @@ pub(crate) fn by_rule(
     {
         return Err(block.refusal().into());
     }
-    let has_blocks = read::uses(view, Feature::Withdrawals)?;
+    let has_blocks = replay::has(view, Feature::Withdrawals)?;
     // `strict-blocks` comes into use with the blocks, and writes a row for each of these ids.
     if !has_blocks
         && users != TokenUsers::Any
@@ -142,7 +143,7 @@ pub(crate) fn by_rule(
     let ends_own = ends.iter().any(|(_, token)| token.names(node));
     if token.is_none()
         && (ends_own || read::has_lost_id(view, node, subject)?)
-        && read::uses(view, Feature::HandOver)?
+        && replay::has(view, Feature::HandOver)?
     {
         token = Some(consent.to_replace(node)?.ok_or_else(|| RuleRefusal::OfAnother { node: node.clone() })?);
     }
@@ -243,7 +244,7 @@ fn former(
             return Ok((Former::Replaced(holder), None));
         }
         // The id of a released node stays with its subject until its certificate has expired.
-        (NodeState::Revoked { .. }, _) if read::uses(view, Feature::Withdrawals)? => {
+        (NodeState::Revoked { .. }, _) if replay::has(view, Feature::Withdrawals)? => {
             RuleRefusal::OfAnother { node: node.clone() }
         }
         (NodeState::Revoked { at: since, .. }, _) => RuleRefusal::Blocked { node: node.clone(), since },

@@ -8,6 +8,7 @@ use certus_pki::{Feature, Grant, Lifetime, Role, San, SpiffeId, Subject, UnixTim
 use super::{Abort, require_grant};
 use crate::command::ServiceRequest;
 use crate::limits::{DEPENDENTS_A_DAY_MAX, DEPENDENTS_LIVE_MAX, ENTRY_BYTES_MAX};
+use crate::read::replay;
 use crate::read::{self, Permit};
 use crate::record::{ClusterState, DayCount, NodeRecord, ServiceHolder, ServiceProfile, ServiceToken, Terms};
 use crate::refusal::{Refusal, ServiceRefusal};
@@ -29,7 +30,7 @@ pub(super) fn check_worker(
     let terms = record.admitted_by.map(|token| read::terms(view, &token)).transpose()?.flatten();
     let mut lifetime = terms.and_then(|terms| terms.leaf_lifetime).unwrap_or(cluster.settings.leaf_lifetime);
     let node = worker.id.clone();
-    if read::uses(view, Feature::GrantedNames)? {
+    if replay::has(view, Feature::GrantedNames)? {
         check_not_withdrawn(view, &record, request)?;
     }
     if let Some(name) = request.names.iter().find(|name| !is_for(&record.sans, name)) {
@@ -163,7 +164,7 @@ fn check_below_admin(
             Subject::common_name(name).is_ok_and(|alone| alone.to_string() == subject.to_string())
         };
         // For PostgreSQL, `APP` is another user than `app`.
-        let is_user = request.profile != ServiceProfile::Server && read::uses(view, Feature::GrantedNames)?;
+        let is_user = request.profile != ServiceProfile::Server && replay::has(view, Feature::GrantedNames)?;
         let name = subject.first_common_name().filter(is_whole);
         let name =
             name.filter(|name| !is_user || *name == name.to_lowercase()).and_then(|name| name.parse().ok());

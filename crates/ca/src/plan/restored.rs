@@ -8,6 +8,7 @@ use certus_pki::{
 
 use super::{Abort, check_key_not_revoked, initialised_cluster, separate_refusal};
 use crate::command::{Command, LifeCycleCommand};
+use crate::read::replay;
 use crate::read::{self, IssuerPurpose, IssuerState, IssuerView};
 use crate::record::{BlockTarget, CertOrigin, ClusterState, IssueReason, NodeRecord, NodeState, Receipt};
 use crate::refusal::{Refusal, RuleRefusal};
@@ -242,7 +243,7 @@ pub(crate) fn recordable(
         |der: &[u8]| Certificate::from_der(der).is_ok_and(|newest| newest.not_before > found.leaf.not_before);
     // An operator's key may have been replaced after the backup, and renews until an admin has recorded the later one.
     let is_renewal = node.role == Role::Client
-        && read::uses(view, Feature::Journal)?
+        && replay::has(view, Feature::Journal)?
         && read::admission(view, &node)?.is_none()
         && record.admitted_at < issued_at
         && read::live_certs(view, &node, at)?

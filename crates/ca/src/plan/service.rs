@@ -9,6 +9,7 @@ use certus_pki::{CertId, CertPlan, Lifetime, San, Subject, UnixTime, Usage, Vali
 use super::{Abort, initialised_cluster, programs, separate_refusal};
 use crate::command::ServiceRequest;
 use crate::read;
+use crate::read::replay;
 use crate::record::{
     AccountId, ClusterState, DayCount, ServiceAccount, ServiceCert, ServiceHolder, ServiceProfile,
     ServiceToken, Terms,
@@ -218,9 +219,9 @@ fn subject(cluster: &ClusterState, request: &ServiceRequest) -> Result<Subject, 
         _ => &request.names,
     };
     let common_name = |name: &San| Subject::common_name(&name.to_string()).ok();
-    let subject = match cluster.life_cycle {
-        Some(_) => names.iter().filter(|name| matches!(name, San::Dns(_))).find_map(common_name),
-        None => names.first().and_then(common_name),
+    let subject = match replay::has_life_cycle(cluster) {
+        true => names.iter().filter(|name| matches!(name, San::Dns(_))).find_map(common_name),
+        false => names.first().and_then(common_name),
     };
     Ok(subject.unwrap_or_else(Subject::empty))
 }

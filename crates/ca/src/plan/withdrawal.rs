@@ -8,6 +8,7 @@ use certus_pki::{CertId, Certificate, Grant, Reason, Role, SpiffeId};
 use super::{require_grant, separate_refusal, unrecorded};
 use crate::command::{Command, LifeCycleCommand, Target};
 use crate::read;
+use crate::read::replay;
 use crate::record::BlockTarget;
 use crate::store::{StoreError, View};
 
@@ -117,7 +118,7 @@ fn stolen_operators(
 fn may_report(view: &dyn View, node: &SpiffeId, by: &SpiffeId) -> Result<bool, StoreError> {
     Ok(node.role == Role::Client
         && node != by
-        && read::cluster(view)?.is_some_and(|cluster| cluster.life_cycle.is_some())
+        && read::cluster(view)?.as_ref().is_some_and(replay::has_life_cycle)
         && (read::node(view, node)?.is_some() || read::last_admission(view, node)?.is_some())
         && separate_refusal(require_grant(view, by, Grant::Admin))?.is_ok())
 }

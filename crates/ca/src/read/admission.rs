@@ -1,6 +1,6 @@
 //! The admission rules, and the nodes that they have admitted.
 
-use certus_pki::{NodeId, Role, Sha256, SpiffeId, UnixTime};
+use certus_pki::{NodeId, Role, SpiffeId};
 
 use super::{HolderKind, node, node_holder};
 use crate::record::{Admission, AdmissionRule, NodeRecord, NodeState, RuleRecord};
@@ -70,9 +70,4 @@ pub fn is_transient(view: &dyn View, identity: &SpiffeId) -> Result<bool, StoreE
     }
     Ok(admission(view, identity)?.is_some()
         || node_holder(view, identity)?.is_some_and(|holder| holder.kind() == HolderKind::Pod))
-}
-
-/// Returns true if a node has joined by a rule with the token that has this expiry and hash.
-pub fn is_token_used(view: &dyn View, expires_at: UnixTime, hash: &Sha256) -> Result<bool, StoreError> {
-    Ok(view.get(Table::Meta, &key::used_token(expires_at, hash))?.is_some())
 }

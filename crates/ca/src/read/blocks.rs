@@ -3,18 +3,16 @@
 pub(super) mod by_address;
 pub(super) mod user_names;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::Bound::{Excluded, Included};
 
 use certus_pki::{CertId, Feature, Reason, Role, SpiffeId, UnixTime};
 
 use self::by_address::{addresses, subjects_with};
 use super::page::{Cursor, Page, page_of_meta};
-use super::{
-    Holder, HolderKind, admission, admission_rule, admitted, cert, each_change, is_forgotten, node, uses,
-};
-use crate::limits::{CHUNK, PAGE_MAX};
+use super::{admission, admission_rule, admitted, each_change, node};
+use crate::limits::CHUNK;
 use crate::matching::shared;
+use crate::read::replay;
 use crate::record::{
     AddressClaims, Admission, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
 };
@@ -27,21 +25,8 @@ pub fn block(view: &dyn View, target: &BlockTarget) -> Result<Option<Block>, Sto
 }
 
 /// Lists the blocks: addresses, then ids, then subjects.
-pub fn blocks(
-    view: &dyn View,
-    after: Option<&Cursor>,
-    limit: usize,
-    now: UnixTime,
-) -> Result<Page<Block>, StoreError> {
-    if uses(view, Feature::Withdrawals)? {
-        return page_of_meta(view, META_BLOCK, after, limit);
-    }
-    let mut items = implied_blocks(view, now)?;
-    items.retain(|block| after.is_none_or(|after| after.as_bytes() < &key::block(&block.target)[..]));
-    let limit = limit.clamp(1, PAGE_MAX);
-    let next = (items.len() > limit).then(|| Cursor::from_bytes(key::block(&items[limit - 1].target)));
-    items.truncate(limit);
-    Ok(Page { items, next })
+pub fn blocks(view: &dyn View, after: Option<&Cursor>, limit: usize) -> Result<Page<Block>, StoreError> {
+    page_of_meta(view, META_BLOCK, after, limit)
 }
 
 /// Returns the blocks that keep `node` out. `subject` is that of its token, with true if its rule is for people.
@@ -101,7 +86,9 @@ pub(crate) fn blocks_on_subject(
 /// Returns true if `id` is blocked because it was compromised.
 pub fn is_stolen(view: &dyn View, id: &SpiffeId) -> Result<bool, StoreError> {
     let blocked = match node(view, id)?.map(|record| record.state) {
-        Some(NodeState::Revoked { at, reason }) if !uses(view, Feature::Withdrawals)? => Some((at, reason)),
+        Some(NodeState::Revoked { at, reason }) if !replay::has(view, Feature::Withdrawals)? => {
+            Some((at, reason))
+        }
         _ => block(view, &BlockTarget::Id(id.clone()))?.map(|block| (block.at, block.reason)),
     };
     let Some((since, reason)) = blocked else { return Ok(false) };
@@ -117,30 +104,6 @@ pub fn is_stolen(view: &dyn View, id: &SpiffeId) -> Result<bool, StoreError> {
         })?;
     }
     Ok(is_stolen)
-}
-
-/// Returns the ids that were revoked as compromised and then replaced, with their former subjects. Earlier versions have
-/// recorded that only in the audit log.
-pub(crate) fn replaced_after_theft(view: &dyn View) -> Result<Vec<(SpiffeId, TokenSubject)>, StoreError> {
-    let mut stolen = BTreeSet::new();
-    let report_of = |event: Event| match event {
-        Event::NodeRevoked { node, reason: Reason::KeyCompromise }
-        | Event::LifeCycle(LifeCycleEvent::CompromiseReported { node }) => Some(node),
-        _ => None,
-    };
-    each_change(view, |record| stolen.extend(report_of(record.event)))?;
-    let (mut holders, mut thieves) = (BTreeMap::new(), Vec::new());
-    each_change(view, |record| match record.event {
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, subject, .. }) if stolen.contains(&node) => {
-            thieves.retain(|(id, thief)| (id, thief) != (&node, &subject));
-            holders.insert(node, subject);
-        }
-        Event::Joined { node, .. } => drop(holders.remove(&node)),
-        event => thieves
-            .extend(report_of(event).and_then(|node| holders.get(&node).cloned().map(|thief| (node, thief)))),
-    })?;
-    thieves.retain(|(node, thief)| holders.get(node) != Some(thief));
-    Ok(thieves)
 }
 
 /// Returns true if the id `node` has passed from `subject` to another party.
@@ -241,58 +204,4 @@ pub(crate) fn covered_nodes(view: &dyn View, block: &Block) -> Result<Vec<NodeRe
         }
     }
     Ok(covered)
-}
-
-/// Returns true if a revoked record keeps its id out, as versions without the feature `withdrawals` decide.
-pub fn is_blocked_by_record(view: &dyn View, record: &NodeRecord, now: UnixTime) -> Result<bool, StoreError> {
-    let identity = &record.identity;
-    if record.state == NodeState::Active
-        || is_forgotten(view, identity)?
-        || admission(view, identity)?.is_some_and(|admission| admission.is_released)
-    {
-        return Ok(false);
-    }
-    Ok(Holder::of_node(view, record.clone())?.kind() != HolderKind::Pod
-        || cert(view, &record.newest)?.is_some_and(|newest| now <= newest.not_after))
-}
-
-/// Returns the blocks that the revoked records of earlier versions stand for, in the order of their rows.
-pub(crate) fn implied_blocks(view: &dyn View, now: UnixTime) -> Result<Vec<Block>, StoreError> {
-    let mut revoked = Vec::new();
-    walk(view, Table::Nodes, Unbounded, Unbounded, CHUNK, |(_, row)| {
-        let record: NodeRecord = decode(Table::Nodes, &row)?;
-        if let NodeState::Revoked { at, reason } = record.state
-            && is_blocked_by_record(view, &record, now)?
-        {
-            revoked.push((record.identity, at, reason));
-        }
-        Ok(true)
-    })?;
-    if revoked.is_empty() {
-        return Ok(Vec::new());
-    }
-    // A command that revokes several nodes does not name them, so its time identifies it.
-    let mut by_time = BTreeMap::new();
-    let mut by_node = BTreeMap::new();
-    each_change(view, |record| match (record.event, record.by) {
-        (Event::NodeRevoked { node, .. }, Some(by)) => drop(by_node.insert((node, record.at), by)),
-        (
-            Event::ManagerRemoved { .. }
-            | Event::Restored { .. }
-            | Event::Recovered { .. }
-            | Event::RootReplaced { .. }
-            | Event::LifeCycle(
-                LifeCycleEvent::AllRevoked { .. }
-                | LifeCycleEvent::CompromiseReported { .. }
-                | LifeCycleEvent::KeptConfirmed { .. },
-            ),
-            Some(by),
-        ) => drop(by_time.insert(record.at, by)),
-        _ => {}
-    })?;
-    let block = |(node, at, reason): (SpiffeId, UnixTime, Reason)| {
-        let by = by_node.get(&(node.clone(), at)).or(by_time.get(&at)).unwrap_or(&node).clone();
-        new_block(view, BlockTarget::Id(node), by, at, reason)
-    };
-    revoked.into_iter().map(block).collect()
 }

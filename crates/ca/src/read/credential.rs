@@ -8,6 +8,7 @@ use certus_pki::{Grant, Reason, Role, San, SpiffeId, TokenId, UnixTime};
 
 use super::{cluster, is_forgotten, node, service_account, service_token, token};
 use crate::limits::CHUNK;
+use crate::read::replay;
 use crate::record::{
     AccountId, ClusterState, Credential, Event, NodeRecord, NodeState, Origin, RuleRecord, ServiceAccount,
     ServiceToken, Since, Terms, TokenRecord, TokenSubject, WorkloadRule,
@@ -291,7 +292,7 @@ pub fn open_tokens(view: &dyn View, now: UnixTime) -> Result<Vec<AnyToken>, Stor
         open.extend(token.filter(|token| token.is_open(now)));
         Ok(true)
     };
-    if cluster(view)?.is_some_and(|cluster| cluster.life_cycle.is_some()) {
+    if cluster(view)?.as_ref().is_some_and(replay::has_life_cycle) {
         walk_meta(view, META_OPEN_TOKEN, &key::time(now), |(row, _)| match row.last_chunk() {
             Some(id) => add(AnyToken::read(view, &TokenId::from_bytes(*id))?),
             None => Ok(true),

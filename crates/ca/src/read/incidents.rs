@@ -2,13 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use certus_pki::{Feature, SpiffeId, UnixTime};
+use certus_pki::UnixTime;
 
-use super::{
-    Credential, admission_rules, each_change, suspended_accounts, suspended_since, uses, workload_rules,
-};
+use super::{Credential, admission_rules, suspended_accounts, suspended_since, workload_rules};
 use super::{Permit, permits};
-use crate::record::{AccountId, AdmissionRule, Event, Incident, LifeCycleEvent, Suspendable, Suspension};
+use crate::record::{AccountId, AdmissionRule, Incident, Suspendable, Suspension};
 use crate::refusal::RuleRefusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_INCIDENT, decode, key, walk_meta};
@@ -46,7 +44,10 @@ pub(crate) fn is_stolen_account(view: &dyn View, account: AccountId) -> Result<b
 }
 
 /// Returns the suspended credentials of one kind, each with the start of its suspension.
-fn suspended(view: &dyn View, kind: Suspendable) -> Result<Vec<(Credential, UnixTime)>, StoreError> {
+pub(super) fn suspended(
+    view: &dyn View,
+    kind: Suspendable,
+) -> Result<Vec<(Credential, UnixTime)>, StoreError> {
     Ok(match kind {
         Suspendable::Accounts => {
             let mut all = Vec::new();
@@ -112,53 +113,4 @@ pub(crate) fn confirmed_incidents(
         }
     };
     Ok(names.iter().map(find).collect())
-}
-
-/// Returns true if a confirmation needs the feature `withdrawals` to tell the suspensions of several incidents apart.
-pub fn has_mixed_suspensions(view: &dyn View) -> Result<bool, StoreError> {
-    if uses(view, Feature::Withdrawals)? {
-        return Ok(false);
-    }
-    let (_, suspensions) = implied_incidents(view)?;
-    Ok(suspensions.iter().map(|(_, incident)| incident).collect::<BTreeSet<_>>().len() > 1)
-}
-
-/// Incidents, and the number of each incident that suspends a credential.
-type Implied = (Vec<Incident>, Vec<(Credential, u64)>);
-
-/// Returns the incidents in the audit log of earlier versions. Those recorded only the start of a suspension, so it
-/// belongs to the incident of that time and to all later ones.
-pub(crate) fn implied_incidents(view: &dyn View) -> Result<Implied, StoreError> {
-    let kinds = [Suspendable::Accounts, Suspendable::WorkloadRules, Suspendable::AdmissionRules];
-    let all = kinds.into_iter().map(|kind| suspended(view, kind)).collect::<Result<Vec<_>, _>>()?.concat();
-    let Some(first) = all.iter().map(|(_, since)| *since).min() else { return Ok(Implied::default()) };
-    let mut incidents: Vec<Incident> = Vec::new();
-    let mut reported: BTreeSet<SpiffeId> = BTreeSet::new();
-    each_change(view, |record| {
-        let name = match record.event {
-            _ if record.at < first => None,
-            Event::ManagerRemoved { node, compromised: true }
-            | Event::LifeCycle(LifeCycleEvent::CompromiseReported { node }) => {
-                let is_start = |(_, since): &(Credential, UnixTime)| *since == record.at;
-                let is_last = incidents.last().is_some_and(|last| last.at == record.at);
-                let name = format!("{}/{}", node.role, node.id);
-                (reported.insert(node) || (all.iter().any(is_start) && !is_last)).then_some(name)
-            }
-            Event::LifeCycle(LifeCycleEvent::KeptConfirmed { .. }) => {
-                all.iter().any(|(_, since)| *since == record.at).then(|| "restore".to_owned())
-            }
-            Event::Joined { node, .. } => {
-                reported.remove(&node);
-                None
-            }
-            _ => None,
-        };
-        let number = incidents.len() as u64 + 1;
-        incidents.extend(name.map(|name| Incident { number, name, at: record.at, audit: record.number }));
-    })?;
-    let of = |(credential, since): (Credential, UnixTime)| {
-        incidents.iter().filter(move |one| since <= one.at).map(move |one| (credential, one.number))
-    };
-    let suspensions = all.into_iter().flat_map(of).collect();
-    Ok((incidents, suspensions))
 }

@@ -5,8 +5,9 @@ use std::ops::Bound;
 
 use certus_pki::{Feature, NodeSubject, Sha256, SpiffeId, Subject, UnixTime};
 
-use super::{IssuerState, IssuerView, all_issuers, cluster, is_forgotten, latest_cert, managers, uses};
+use super::{IssuerState, IssuerView, all_issuers, cluster, is_forgotten, latest_cert, managers};
 use crate::limits::{CHUNK, PLAN_TOLERANCE};
+use crate::read::replay;
 use crate::record::{CertRecord, Since};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_BARE_IDS, META_ROLE_IN_SUBJECT, get, get_required, key, walk};
@@ -26,7 +27,7 @@ pub fn has_mixed_subjects(view: &dyn View) -> Result<bool, StoreError> {
 /// A joining node may choose its id, so with mixed subjects a new id gets its role. Programs may match the bare id of an
 /// earlier node, so that node and its replacement keep it. Managers without `granted-names` accept only bare ids.
 pub fn subject_of(view: &dyn View, node: &SpiffeId) -> Result<NodeSubject, StoreError> {
-    if !has_mixed_subjects(view)? || !uses(view, Feature::GrantedNames)? {
+    if !has_mixed_subjects(view)? || !replay::has(view, Feature::GrantedNames)? {
         return node_subject(view);
     }
     // Any machine may take the id of a forgotten node.

@@ -36,7 +36,10 @@ fn pages_are_contiguous() {
         let names: Vec<_> = workers.iter().map(|node| node.identity.id.to_string()).collect();
         assert_eq!(names, ["web-0", "web-1", "web-2", "web-3", "web-4", "web-5", "web-6"]);
         assert_eq!(collect(|after| tokens(&world.store, after, limit).unwrap()).len(), 7);
-        assert_eq!(collect(|after| audit(&world.store, after, limit).unwrap()).len(), 15);
+        assert_eq!(
+            collect(|after| audit(&world.store, after, limit).unwrap()).len(),
+            15 + certus_pki::Feature::KNOWN.len()
+        );
     }
 }
 

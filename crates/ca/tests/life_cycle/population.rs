@@ -273,7 +273,7 @@ impl World {
     ) -> (CertNumber, Vec<u8>) {
         let IssueDecision::New(plan) = planned else { panic!("the key of {name} is new") };
         let ca = &signer.for_nodes;
-        let der = ca.issuer.sign_leaf(&plan, self.serial(), &*ca.key).unwrap();
+        let der = ca.issuer.sign_leaf(certus_pki::NodeSubject::Id, &plan, self.serial(), &*ca.key).unwrap();
         (self.signed(name, self.parties[name].slot.kind, ca, vec![der.clone(), ca.der()], true), der)
     }
 

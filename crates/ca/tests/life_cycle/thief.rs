@@ -121,7 +121,10 @@ impl World {
         } else {
             let plan =
                 settings(LONGEST).plan(identity(Role::Worker, &name), self.public_key(), Vec::new(), now);
-            (Kind::Worker, ca.issuer.sign_leaf(&plan, self.serial(), &*ca.key).unwrap())
+            (
+                Kind::Worker,
+                ca.issuer.sign_leaf(certus_pki::NodeSubject::Id, &plan, self.serial(), &*ca.key).unwrap(),
+            )
         };
         let above = self.model.roots_above(ca.root).into_iter().take(3);
         let crosses = above.filter_map(|root| self.roots[root].1.clone());

@@ -173,7 +173,10 @@ impl World {
         self.model.record.issuers.insert(name.to_owned(), Issuers::default());
         let mut leaf = |kind, role, name: &str| {
             let plan = settings(LONGEST).plan(identity(role, name), self.public_key(), Vec::new(), START);
-            let der = for_nodes.issuer.sign_leaf(&plan, self.serial(), &*for_nodes.key).unwrap();
+            let der = for_nodes
+                .issuer
+                .sign_leaf(certus_pki::NodeSubject::Id, &plan, self.serial(), &*for_nodes.key)
+                .unwrap();
             let cert = self.signed(name, kind, &for_nodes, vec![der.clone(), for_nodes.der()], true);
             self.model.hold(cert, None);
             let slot = Slot { kind, habit: Habit::Listens, is_exposed: false };

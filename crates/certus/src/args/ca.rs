@@ -210,9 +210,6 @@ pub(crate) struct CaInit {
     pub(crate) issuer_key: Option<KeyPlace>,
     #[command(flatten)]
     pub(crate) lifetime: LifetimeArgs,
-    /// Lifetime of the CA in days
-    #[arg(long, hide = true, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=36_500), conflicts_with = "ca_lifetime")]
-    pub(crate) ca_days: Option<u32>,
     /// Lifetime of the CA
     #[arg(long, value_name = "TIME")]
     pub(crate) ca_lifetime: Option<Lifetime>,

@@ -38,9 +38,6 @@ Examples:
     Bundle(Bundle),
     /// Print the revocation lists, for external clients
     Crl(ClusterCrl),
-    /// The same as `certus cluster operators create`
-    #[command(hide = true)]
-    Operator(Operator),
     /// List, create or remove operators, or change what they may do
     Operators(Operators),
     /// Show or change lifetimes, the key type, the policy for expired workers, the address in certificates, and the webhook

@@ -132,7 +132,7 @@ A second run keeps the settings of the first, unless you give others.
 --manager or CERTUS_MANAGER names the managers [default: certus.certus.svc:7443].
 
 Examples:
-  certus kubernetes inject web.yaml --image registry.example.com/certus:0.1.0 | kubectl apply -f -
+  certus kubernetes inject web.yaml --image registry.example.com/certus:0.2.0 | kubectl apply -f -
   kubectl get deployment,service web -o yaml | certus kubernetes inject | kubectl apply -f -")]
 pub(crate) struct KubernetesInject {
     /// YAML or JSON with Kubernetes objects; `-` reads standard input

@@ -55,7 +55,6 @@ fn aliases_expand_exactly() {
         ("certus ca create-server-cert web", "certus cert issue --role server web"),
         ("certus ca create-client-cert ann", "certus cert issue --role client ann"),
         ("certus ca sign web.csr", "certus cert sign web.csr"),
-        ("certus ca revoke web", "certus cert revoke web"),
         ("certus ca check-expiry --days 30", "certus cert check --days 30"),
         ("certus cert needs-renewal a.crt", "certus cert check --due a.crt"),
         ("certus worker stop", "certus worker stop"),

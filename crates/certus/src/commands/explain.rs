@@ -34,7 +34,7 @@ struct NodeReport {
     node: String,
     state: NodeState,
     text: String,
-    /// The lifetime of its next certificate; `None` if an older manager answers.
+    /// The lifetime of its next certificate.
     lifetime_secs: Option<u32>,
     /// The token whose terms set that lifetime; `None` if the cluster's settings do.
     lifetime_by_token: Option<String>,

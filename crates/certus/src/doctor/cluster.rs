@@ -174,9 +174,6 @@ pub(super) fn issuing(replies: &ManagerReplies) -> Check {
         Err(check) => return check,
     };
     let tried = Vec::from_iter(status.manager_states.iter().filter_map(|manager| manager.health.as_ref()));
-    if tried.is_empty() {
-        return Check::skipped("issuing", "the managers are of an older version");
-    }
     let is_well = |health: &&&v1::Health| health.clock_fault.is_none() && health.issuing_fault.is_none();
     let can_issue = if status.undecided.is_some() { 0 } else { tried.iter().filter(is_well).count() };
     let found = findings(status, &[Kind::CannotIssue, Kind::ListInvalid, Kind::KeysDamaged]);
@@ -217,9 +214,6 @@ pub(super) fn routes(replies: &ManagerReplies) -> Check {
         Ok(status) => status,
         Err(check) => return check,
     };
-    if status.failing_routes.is_none() {
-        return Check::skipped("routes", "the managers are of an older version");
-    }
     let found = findings(status, &Kind::ROUTES);
     let seen = if found.is_empty() { "no route has an alarm" } else { "nodes report failing calls" };
     Check::of("routes", seen, found)

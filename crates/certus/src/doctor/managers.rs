@@ -130,9 +130,8 @@ impl ManagerReplies {
     /// Returns the number of managers among the replies: one manager can have several addresses.
     pub(super) fn managers_that<'a>(answers: impl Iterator<Item = &'a ManagerReply>) -> usize {
         let who = answers.map(|answer| match &answer.info {
-            Ok(info) if !info.node.is_empty() => info.node.as_str(),
-            // Older managers do not return their identity.
-            _ => answer.address.as_str(),
+            Ok(info) => info.node.as_str(),
+            Err(_) => answer.address.as_str(),
         });
         who.collect::<BTreeSet<_>>().len()
     }
@@ -214,7 +213,7 @@ impl Query {
         let (info, ahead) = info_and_clock(&api).await;
         match info {
             Ok(info) => {
-                let ask = v1::ListManagersRequest {};
+                let ask = v1::ListManagersRequest::default();
                 let list = api.cluster_within(ANSWER_WITHIN, async |mut c| c.list_managers(ask).await);
                 let managers = list.await.map(|list| list.managers).unwrap_or_default();
                 ManagerReply { address, info: Ok(info), ahead, managers }

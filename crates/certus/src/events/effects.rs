@@ -35,13 +35,14 @@ struct EndingData {
     flow: FlowData,
     cut: u64,
     kept: u64,
+    /// Always 0: every supported node reports what it does.
     unknown: u64,
 }
 
 impl EndingData {
     fn of(row: &Row<'_>) -> EndingData {
-        let Cuts { cut, kept, unknown } = Cuts::of(row.flow);
-        EndingData { flow: FlowData::of(row), cut, kept, unknown }
+        let Cuts { cut, kept } = Cuts::of(row.flow);
+        EndingData { flow: FlowData::of(row), cut, kept, unknown: 0 }
     }
 }
 
@@ -99,11 +100,6 @@ fn cuts(list: &v1::FlowList, rows: &[Row<'_>]) -> String {
     let mut text = block("cuts", &flows::coverage(list), |cuts| cuts.cut);
     if all.kept > 0 {
         text += &block("keeps", "by the settings of the nodes", |cuts| cuts.kept);
-    }
-    if all.unknown > 0 {
-        text += &block("unknown", "for which an older version does not report `on_revocation`", |cuts| {
-            cuts.unknown
-        });
     }
     text
 }

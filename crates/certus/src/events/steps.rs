@@ -65,7 +65,7 @@ pub(crate) fn lines(steps: &[v1::Step], width: usize) -> String {
 /// Formats the effects of an event, and then the steps. These replace the remedies that say the same.
 pub(crate) fn after(effects: &[EffectReport], checklist: &v1::Checklist) -> String {
     let mut effects = effects.to_vec();
-    if !checklist.is_recorded || checklist.steps.is_empty() {
+    if checklist.steps.is_empty() {
         return effects::lines(&effects) + &lines(&checklist.steps, LABEL);
     }
     let has = |name: &str| checklist.steps.iter().any(|step| step.name.starts_with(name));

@@ -21,6 +21,8 @@ pub(crate) struct ManagerData {
     away_since: Option<String>,
     /// True if the manager does not answer.
     away: bool,
+    /// `None` if the manager does not answer.
+    version: Option<String>,
 }
 
 /// Converts the record of a manager.
@@ -35,7 +37,20 @@ pub(crate) fn data(manager: &v1::Manager) -> ManagerData {
         joined_at: joined(manager).map(|at| at.to_string()),
         away_since: manager.away_since.map(format::rfc3339),
         away: manager.away || manager.away_since.is_some(),
+        version: Some(manager.version.clone()).filter(|version| !version.is_empty()),
     }
+}
+
+/// Returns the managers with the versions that the status has for them.
+pub(crate) fn with_versions(managers: &[v1::Manager], status: &v1::ClusterStatus) -> Vec<v1::Manager> {
+    let with_version = |manager: &v1::Manager| {
+        let state = status.manager_states.iter().find(|state| state.node == manager.node);
+        v1::Manager {
+            version: state.map(|state| state.version.clone()).unwrap_or_default(),
+            ..manager.clone()
+        }
+    };
+    managers.iter().map(with_version).collect()
 }
 
 /// Returns the time of joining, if it is known.

@@ -195,7 +195,6 @@ const SIGNS: &[Ban] = &[
         words: &[
             "sign_ca",
             "sign_leaf",
-            "sign_leaf_as",
             "self_signed",
             "Issuer::from_der",
             "IssuingKey",

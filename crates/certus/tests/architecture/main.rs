@@ -67,11 +67,6 @@ fn modules_do_not_import_each_other_in_circles() {
 }
 
 #[test]
-fn deprecated_aliases_are_in_one_module() {
-    report(modules::scattered_aliases(Tree::read()));
-}
-
-#[test]
 fn few_modules_stand_side_by_side() {
     report(modules::too_wide(Tree::read()));
 }

@@ -2,8 +2,7 @@
 //!
 //! Siblings are compared, each with all its submodules. Two files may import each other. A folder may be in no
 //! circle, and neither may three files, because none of them can then be read or changed alone. Imports between
-//! a module and its own submodules do not count: together they are one module in several files. Nor do imports
-//! of `compat`: a module only re-exports its deprecated aliases from there.
+//! a module and its own submodules do not count: together they are one module in several files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +12,6 @@ use crate::source::{File, Tree, line_of};
 const CIRCLE_MAX: usize = 2;
 /// The most modules side by side: about as many as a reader takes in at once.
 const SIBLINGS_MAX: usize = 22;
-
-/// The module of each crate that holds its deprecated aliases.
-const COMPAT: &str = "compat";
 
 /// A module as its path below the crate: `["proxy", "relay"]`. The crate's root is empty.
 type Module = Vec<String>;
@@ -37,20 +33,6 @@ pub(crate) fn too_wide(tree: &Tree) -> Vec<String> {
                     "{}: {count} modules side by side in {crate_name}, at most {SIBLINGS_MAX}; group them in folders",
                     file.path
                 ));
-            }
-        }
-    }
-    violations
-}
-
-/// Deprecated items outside the module [`COMPAT`] of their crate.
-pub(crate) fn scattered_aliases(tree: &Tree) -> Vec<String> {
-    let mut violations = Vec::new();
-    for modules in modules_by_crate(tree).values() {
-        for (_, file) in modules.iter().filter(|(module, _)| **module != [COMPAT]) {
-            for (at, _) in file.code.match_indices("#[deprecated") {
-                let line = line_of(&file.code, at) + 1;
-                violations.push(format!("{}:{line}: a deprecated item; move it to {COMPAT}.rs", file.path));
             }
         }
     }
@@ -159,7 +141,7 @@ fn imports_between_siblings(modules: &Modules<'_>) -> Imports {
         let inline = inline_paths(modules[*module]);
         for target in used.iter().chain(&inline).filter_map(|path| defining_module(module, path, &paths)) {
             let shared = module.iter().zip(&target).take_while(|(a, b)| a == b).count();
-            if shared < module.len() && shared < target.len() && target != [COMPAT] {
+            if shared < module.len() && shared < target.len() {
                 imports.entry(module[..=shared].to_vec()).or_default().insert(target[..=shared].to_vec());
             }
         }
@@ -297,19 +279,4 @@ fn a_circle_between_folders_is_reported_also_behind_a_reexport() {
         assert!(found.len() == 1 && found[0].contains("a -> b -> a"), "{found:?}");
     }
     assert_eq!(import_circles(&tree("use super::one::One;")), [""; 0]);
-}
-
-#[test]
-fn aliases_are_allowed_in_compat_only() {
-    let tree = Tree::of([
-        ("crates/x/src/lib.rs", "mod a; mod compat;"),
-        ("crates/x/src/a.rs", "mod part;\npub use crate::compat::a::*;"),
-        ("crates/x/src/a/part.rs", "#[deprecated]\npub type Older = u8;"),
-        ("crates/x/src/compat.rs", "use crate::a::New;\n#[deprecated]\npub type Old = New;"),
-    ]);
-    assert_eq!(
-        scattered_aliases(&tree),
-        ["crates/x/src/a/part.rs:1: a deprecated item; move it to compat.rs"]
-    );
-    assert_eq!(import_circles(&tree), [""; 0]);
 }

@@ -32,13 +32,9 @@ pub(crate) fn home_made(tree: &Tree) -> Vec<String> {
         for (word, instead) in in_name(path.split(['/', '_', '.'])) {
             violations.push(format!("{path}: `{word}` in the file name; write {instead}"));
         }
-        let mut is_deprecated = false;
         for (number, line) in file.code.lines().enumerate() {
             let number = number + 1;
-            // Former names stay as deprecated aliases.
-            let names = if is_deprecated { Vec::new() } else { type_names(line) };
-            is_deprecated = line.trim_start().starts_with("#[deprecated");
-            for name in names {
+            for name in type_names(line) {
                 for (word, instead) in in_name(camel_case_words(name).iter().map(String::as_str)) {
                     violations.push(format!("{path}:{number}: `{word}` in `{name}`; write {instead}"));
                 }
@@ -99,10 +95,7 @@ fn camel_case_words(name: &str) -> Vec<String> {
 fn home_made_words_are_reported() {
     let found = home_made(&Tree::of([
         ("crates/x/src/wallet.rs", "//! Keeps the Truth, see `house`.\n\npub(crate) struct StruckIssuer;"),
-        (
-            "crates/x/src/told.rs",
-            "//! What peers are told.\n\n#[deprecated(note = \"renamed\")]\npub type Wallet = u8;\nenum Untold { Truth }",
-        ),
+        ("crates/x/src/told.rs", "//! What peers are told.\n\nenum Untold { Truth }"),
     ]));
     let expected = [
         "crates/x/src/wallet.rs: `wallet` in the file name; write credential store",

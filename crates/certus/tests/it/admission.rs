@@ -1,7 +1,7 @@
 //! Joining by rules, with the tokens of OpenID Connect issuers. Pods are in `kubernetes`.
 
 mod blocks;
-mod fixture;
+pub(crate) mod fixture;
 mod issuers;
 mod manual;
 mod people;

@@ -14,8 +14,8 @@ use super::address_book::dialable;
 use super::dial::connect_manager;
 use super::error::ApiError;
 use super::join::{
-    JoinError, JoinFirstError, JoinParameters, Joined, clock_behind, connect_bootstrap, failed, join_first,
-    not_connected, timed_out, unreachable,
+    JoinError, JoinParameters, Joined, clock_behind, connect_bootstrap, failed, join_first, not_connected,
+    timed_out,
 };
 
 /// A request for an operator's approval.
@@ -93,11 +93,7 @@ pub async fn ask_approval(
                 let ApprovalRequest { pin, role, id, key, clock, .. } = *request;
                 let parameters =
                     JoinParameters { pin, secret: reply.code.as_bytes(), role, id, key, clock, rule: None };
-                let joined = join_first(&order, &parameters).await;
-                let (manager, joined) = joined.map_err(|error| match error {
-                    JoinFirstError::NoAddress => no_address(),
-                    JoinFirstError::Join(error) => error,
-                })?;
+                let (manager, joined) = join_first(&order, &parameters).await?;
                 return Ok(Approval::Joined(manager, Box::new(joined)));
             }
             Ok(reply) => {
@@ -119,7 +115,7 @@ pub async fn ask_approval(
             Err(error) => return Err(error),
         }
     }
-    Err(best_error.unwrap_or_else(no_address))
+    Err(best_error.unwrap_or(JoinError::NoAddress))
 }
 
 fn is_busy(error: &JoinError, last: &PendingApproval, address: &str, request: &ApprovalRequest<'_>) -> bool {
@@ -229,10 +225,6 @@ async fn request_at(
         client.login(message).await.map_err(|status| failed(address, &status))
     });
     Ok(exchange.await.map_err(|_| timed_out(address, limit))??.into_inner())
-}
-
-fn no_address() -> JoinError {
-    unreachable("", "no manager's address is known".to_owned())
 }
 
 /// Formats a code as two groups of four letters, which are easier to read out.

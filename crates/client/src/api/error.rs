@@ -171,6 +171,14 @@ impl ApiError {
 impl Explain for ApiError {
     fn explain(&self) -> Diagnostic {
         match self {
+            // A manager reports an unknown call as a bad message, with the call as a fact.
+            ApiError::Refused(why)
+                if why.code == error_code::BAD_MESSAGE
+                    && why.facts.iter().any(|(label, _)| label == "call") =>
+            {
+                Diagnostic::new(error_code::VERSIONS_DIFFER, "the manager that answered is too old for this")
+                    .hint("upgrade the managers: certus manager list shows their versions")
+            }
             ApiError::Refused(explanation) => explanation.clone(),
             ApiError::RefusedAgain(explanation) => {
                 let mut diagnostic = explanation.clone();

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use certus_pki::csr::CsrError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::jwt::PodToken;
 use certus_pki::pin::{PinError, PinnedManager};
 use certus_pki::token::Pin;
 use certus_pki::verify::verify_peer;
@@ -86,7 +85,7 @@ impl KeySource for PrivateKey {
 /// others by seconds. Returns the address with the result.
 ///
 /// # Errors
-/// The most telling [`JoinError`], or none if there is no address. A refused token ends the search, because
+/// The most telling [`JoinError`]. A refused token ends the search, because
 /// all managers refuse it.
 #[boxed]
 pub async fn join_any(
@@ -96,30 +95,11 @@ pub async fn join_any(
     id: &NodeId,
     key: &PrivateKey,
     clock: &Clock,
-) -> Result<(String, Joined), Option<JoinError>> {
+) -> Result<(String, Joined), JoinError> {
     let pin = token.pin();
     let secret = &token.secret()[..];
     let parameters = JoinParameters { pin, secret, role, id, key, clock, rule: None };
-    join_first(addresses, &parameters).await.map_err(JoinFirstError::into_join_error)
-}
-
-/// Joins like [`join_any`], for a worker in a Kubernetes pod: `token`, that of its service account, takes the
-/// place of a join token.
-///
-/// # Errors
-/// As [`join_any`].
-#[boxed]
-pub async fn join_as_pod(
-    addresses: &[String],
-    pin: Pin,
-    token: &str,
-    id: &NodeId,
-    key: &PrivateKey,
-    clock: &Clock,
-) -> Result<(String, Joined), Option<JoinError>> {
-    let parameters =
-        JoinParameters { pin, secret: token.as_bytes(), role: Role::Worker, id, key, clock, rule: None };
-    join_first(addresses, &parameters).await.map_err(JoinFirstError::into_join_error)
+    join_first(addresses, &parameters).await
 }
 
 /// Joins like [`join_any`], with a key that is created once a manager answers.
@@ -130,7 +110,7 @@ pub async fn join_as_pod(
 pub async fn join_first(
     addresses: &[String],
     parameters: &JoinParameters<'_>,
-) -> Result<(String, Joined), JoinFirstError> {
+) -> Result<(String, Joined), JoinError> {
     let limit = duration(defaults::CALL_TIMEOUT);
     let begin = Instant::now();
     let mut failures = 0;
@@ -151,7 +131,7 @@ pub async fn join_first(
             if let Some((address, tcp)) = reached {
                 match join_over(tcp, &address, parameters, dial, (limit / left).max(DIAL_MAX)).await {
                     Ok(joined) => return Ok((address, joined)),
-                    Err(error) if !error.another_may_admit() => return Err(JoinFirstError::Join(error)),
+                    Err(error) if !error.another_may_admit() => return Err(error),
                     Err(error) => failed.push((address, error)),
                 }
             }
@@ -170,7 +150,7 @@ pub async fn join_first(
         let pause = ELECTION.jittered(failures, jitter());
         // The same token and key give the same answer, so repeating is safe.
         if !electing || addresses.len() < 2 || begin.elapsed() + pause > limit {
-            return Err(best_error.map_or(JoinFirstError::NoAddress, JoinFirstError::Join));
+            return Err(best_error.unwrap_or(JoinError::NoAddress));
         }
         tokio::time::sleep(pause).await;
     }
@@ -191,7 +171,7 @@ pub struct JoinParameters<'a> {
     /// The time at which the manager's answer is verified.
     pub clock: &'a Clock,
     /// Set if `secret` is a JWT and the node can renew with one. The rule then gives the id: `id` counts only for a
-    /// shared rule, and at older managers, which admit only pods.
+    /// shared rule.
     pub rule: Option<ByRule<'a>>,
 }
 
@@ -229,13 +209,6 @@ async fn join_over(
     }
     let key = key.key(manager.peer.key_type).map_err(|why| JoinError::Api(ApiError::Refused(why)))?;
     let csr = Csr::make(key, id.as_str()).map_err(JoinError::Request)?;
-    if rule.is_some()
-        && !info.knows_rules
-        && PodToken::unverified_id(&String::from_utf8_lossy(secret)).is_err()
-    {
-        return Err(super::providers::older_manager(address));
-    }
-    let rule = rule.filter(|_| info.knows_rules);
     let call = async {
         let role = role.to_string();
         match rule {
@@ -439,6 +412,9 @@ const CLOCK_DIFFERENCE_SECS: i64 = 2;
 /// A failed join.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum JoinError {
+    /// The list of addresses is empty.
+    #[error("no manager's address is known")]
+    NoAddress,
     /// The certificate request could not be created.
     #[error("the certificate request could not be created")]
     Request(#[source] CsrError),
@@ -475,27 +451,6 @@ impl JoinError {
             JoinError::Api(ApiError::Handshake { .. }) => 2,
             JoinError::Api(ApiError::Deadline { .. }) => 1,
             _ => 0,
-        }
-    }
-}
-
-/// Why [`join_first`] failed.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum JoinFirstError {
-    /// The list of addresses is empty.
-    #[error("no manager's address is known")]
-    NoAddress,
-    /// The most telling error of all addresses.
-    #[error(transparent)]
-    Join(JoinError),
-}
-
-impl JoinFirstError {
-    /// Returns the form that the released functions have.
-    fn into_join_error(self) -> Option<JoinError> {
-        match self {
-            JoinFirstError::NoAddress => None,
-            JoinFirstError::Join(error) => Some(error),
         }
     }
 }
@@ -547,6 +502,8 @@ impl Explain for JoinError {
             Diagnostic::new(error_code::BAD_MESSAGE, format!("invalid answer from the manager: {why}"))
         };
         match self {
+            JoinError::NoAddress => Diagnostic::new(error_code::UNREACHABLE, self.to_string())
+                .hint("add --manager HOST:PORT, or set CERTUS_MANAGER"),
             JoinError::Request(bad) => bad.explain(),
             JoinError::Api(error) => error.explain(),
             JoinError::Answer(why) => match why {

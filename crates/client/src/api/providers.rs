@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use certus_pki::ClusterName;
 use certus_pki::token::Pin;
-use certus_pki::{ClusterName, Diagnostic, error_code};
 use certus_tls::Clock;
 use certus_wire::v1;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::dial::connect_manager;
-use super::error::ApiError;
 use super::failover::DIAL_MAX;
-use super::join::{JoinError, JoinFirstError, connect_bootstrap, failed, not_connected, timed_out};
+use super::join::{JoinError, connect_bootstrap, failed, not_connected, timed_out};
 
 /// No further manager is asked after this time: a code may expire after a minute.
 const REDEEM_WITHIN: Duration = Duration::from_secs(15);
@@ -28,23 +27,14 @@ pub async fn greet(
     pin: Pin,
     wants_providers: bool,
     clock: &Clock,
-) -> Result<(ClusterName, Vec<v1::Provider>), JoinFirstError> {
-    let mut last = JoinFirstError::NoAddress;
+) -> Result<(ClusterName, Vec<v1::Provider>), JoinError> {
+    let mut last = JoinError::NoAddress;
     for address in addresses {
         let ask = async {
             let tcp = connect_manager(address).await.map_err(|error| not_connected(address, &error))?;
             let (mut client, manager) = connect_bootstrap(tcp, address, pin, clock()).await?;
             if !wants_providers {
                 return Ok((manager.cluster, Vec::new()));
-            }
-            if !client
-                .info(v1::InfoRequest {})
-                .await
-                .map_err(|status| failed(address, &status))?
-                .get_ref()
-                .knows_rules
-            {
-                return Err(older_manager(address));
             }
             let list = client
                 .list_providers(v1::ListProvidersRequest {})
@@ -54,7 +44,7 @@ pub async fn greet(
         };
         match timeout(2 * DIAL_MAX, ask).await.unwrap_or_else(|_| Err(timed_out(address, 2 * DIAL_MAX))) {
             Ok(found) => return Ok(found),
-            Err(error) => last = JoinFirstError::Join(error),
+            Err(error) => last = error,
         }
     }
     Err(last)
@@ -90,12 +80,4 @@ pub async fn redeem_code(
         }
     }
     None
-}
-
-pub(super) fn older_manager(address: &str) -> JoinError {
-    let why =
-        Diagnostic::new(error_code::VERSIONS_DIFFER, "this manager is of a version without admission rules");
-    JoinError::Api(ApiError::Refused(
-        why.fact("manager", address).hint("upgrade the managers, or use a join token"),
-    ))
 }

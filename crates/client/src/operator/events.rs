@@ -1,6 +1,5 @@
 //! Dry runs, blocks, and events that concern several holders.
 
-use certus_pki::{Diagnostic, error_code};
 use certus_wire::v1::{self, event_request, preview_request};
 
 use super::{CallResult, ManagerClient};
@@ -10,7 +9,7 @@ impl ManagerClient {
     /// Returns what nodes have shown, and the record lacks since a restore.
     pub async fn restored(&self) -> CallResult<v1::Restored> {
         let answer = self.api.cluster(async |mut c| c.list_restored(v1::RestoredRequest {}).await).await;
-        self.explain_result(answer).map_err(explain_older)
+        self.explain_result(answer)
     }
 
     /// Returns what a request would do.
@@ -34,7 +33,7 @@ impl ManagerClient {
         {
             super::require_other_manager(&name, &answer)?;
         }
-        self.explain_result(answer).map_err(explain_older)
+        self.explain_result(answer)
     }
 
     /// Returns all blocks.
@@ -44,7 +43,7 @@ impl ManagerClient {
         loop {
             let request = v1::ListRequest { after, limit: super::PAGE };
             let answer = self.api.cluster(async |mut c| c.list_blocks(request).await).await;
-            let page = self.explain_result(answer).map_err(explain_older)?;
+            let page = self.explain_result(answer)?;
             blocks.extend(page.blocks);
             after = page.next;
             if after.is_empty() {
@@ -58,16 +57,5 @@ impl ManagerClient {
         let request = v1::EventRequest { kind: Some(kind) };
         let answer: Result<_, ApiError> = self.api.cluster(async |mut c| c.carry_out(request).await).await;
         self.map_change(answer, || "run it again with --dry-run to see what is left".into())
-            .map_err(explain_older)
     }
-}
-
-/// Explains the refusal of an older manager, which reports an unknown call as a bad message with the call as
-/// a fact.
-pub fn explain_older(why: Diagnostic) -> Diagnostic {
-    if why.code != error_code::BAD_MESSAGE || why.facts.iter().all(|(label, _)| label != "call") {
-        return why;
-    }
-    Diagnostic::new(error_code::VERSIONS_DIFFER, "the manager that answered is too old for this")
-        .hint("install this version on all managers: certus cluster status shows their versions")
 }

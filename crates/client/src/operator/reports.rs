@@ -3,7 +3,6 @@
 use certus_pki::{UnixTime, error_code};
 use certus_wire::v1;
 
-use super::events::explain_older;
 use super::{CallResult, ManagerClient};
 use crate::view::reach::{self, Known, Reach};
 
@@ -11,7 +10,7 @@ impl ManagerClient {
     /// Returns one page of flows.
     pub async fn flows(&self, request: v1::ListFlowsRequest) -> CallResult<v1::FlowList> {
         let answer = self.api.cluster(async |mut c| c.list_flows(request).await).await;
-        self.explain_result(answer).map_err(explain_older)
+        self.explain_result(answer)
     }
 
     /// Returns the first page of flows: by node for a small cluster, else by service. Sets `by_service` to the choice.
@@ -26,19 +25,14 @@ impl ManagerClient {
     pub async fn report(&self, name: &str) -> CallResult<v1::NodeReport> {
         let request = v1::GetNodeRequest { name: name.to_owned() };
         let answer = self.api.cluster(async |mut c| c.get_report(request).await).await;
-        self.explain_result(answer).map_err(explain_older)
+        self.explain_result(answer)
     }
 
-    /// Returns the record and the report of a node. An older manager has no report.
+    /// Returns the record and the report of a node.
     pub async fn node_with_report(&self, name: &str) -> CallResult<(v1::NodeDetail, v1::NodeReport)> {
         let detail = self.node(name).await?;
         let node = detail.node.as_ref().map(|node| node.identity.clone()).unwrap_or_default();
-        match self.report(&node).await {
-            Err(why) if why.code == error_code::VERSIONS_DIFFER => {
-                Ok((detail, v1::NodeReport { node, ..Default::default() }))
-            }
-            report => Ok((detail, report?)),
-        }
+        Ok((detail, self.report(&node).await?))
     }
 
     /// Explains why the node or workload `caller` can or cannot reach `server`.
@@ -67,7 +61,7 @@ impl ManagerClient {
     /// Counts what expires in the periods with these ends.
     pub async fn outlook(&self, ends: Vec<i64>) -> CallResult<v1::OutlookReply> {
         let answer = self.api.cluster(async |mut c| c.outlook(v1::OutlookRequest { ends }).await).await;
-        self.explain_result(answer).map_err(explain_older)
+        self.explain_result(answer)
     }
 
     /// Sets or removes the webhook.
@@ -77,7 +71,7 @@ impl ManagerClient {
             .api
             .cluster_within(2 * super::ANSWER_WITHIN, async |mut c| c.set_webhook(request).await)
             .await;
-        self.map_change(answer, || "run the command again".into()).map_err(explain_older)
+        self.map_change(answer, || "run the command again".into())
     }
 
     /// Declares the managers' clocks right.
@@ -88,7 +82,7 @@ impl ManagerClient {
             .api
             .cluster_within(2 * super::ANSWER_WITHIN, async |mut c| c.accept_clocks(request).await)
             .await;
-        self.map_change(answer, || "run the command again".into()).map_err(explain_older)
+        self.map_change(answer, || "run the command again".into())
     }
 
     /// Ends a step of the checklist, and returns the remaining ones.
@@ -97,7 +91,6 @@ impl ManagerClient {
         let answer =
             self.api.cluster_within(2 * super::ANSWER_WITHIN, async |mut c| c.end_step(request).await).await;
         self.map_change(answer, || "run `certus cluster status` to see what is left".into())
-            .map_err(explain_older)
     }
 
     /// Returns one page of tokens.

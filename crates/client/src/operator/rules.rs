@@ -2,31 +2,24 @@
 
 use certus_wire::v1;
 
-use super::events::explain_older;
 use super::{CallResult, ManagerClient};
 
 impl ManagerClient {
     /// Adds or replaces a rule, and returns it.
     pub async fn set_rule(&self, request: v1::SetRuleRequest) -> CallResult<v1::AdmissionRule> {
         let answer = self.api.cluster(async |mut c| c.set_rule(request).await).await;
-        self.map_change(answer, || "run `certus admit list` to see what holds".into()).map_err(explain_older)
+        self.map_change(answer, || "run `certus admit list` to see what holds".into())
     }
 
     /// Returns all rules.
     pub async fn rules(&self) -> CallResult<Vec<v1::AdmissionRule>> {
-        self.rule_list().await.map(|list| list.rules)
-    }
-
-    /// Returns all rules, and which options of rules the manager knows.
-    pub async fn rule_list(&self) -> CallResult<v1::RuleList> {
         let answer =
             self.api.cluster(async |mut c| c.list_rules(v1::ListRulesRequest::default()).await).await;
-        self.explain_result(answer).map_err(explain_older)
+        self.explain_result(answer).map(|list| list.rules)
     }
 
     /// Compares a token with the rules.
     pub async fn test_rules(&self, request: v1::TestRulesRequest) -> CallResult<v1::RuleTest> {
         self.explain_result(self.api.cluster(async |mut c| c.test_rules(request).await).await)
-            .map_err(explain_older)
     }
 }

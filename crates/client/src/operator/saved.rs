@@ -91,7 +91,7 @@ impl ManagerClient {
     /// Revokes this user's former certificates. This client must have the newest.
     pub async fn revoke_former(&self) -> CallResult<v1::RevokeReply> {
         let answer = self.api.cluster(async |mut c| c.revoke_former(v1::RevokeFormerRequest {}).await).await;
-        self.explain_result(answer).map_err(super::explain_older)
+        self.explain_result(answer)
     }
 
     /// Renews like [`renew`](Self::renew), with a token for the admission rule `rule`.

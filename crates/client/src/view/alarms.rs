@@ -79,7 +79,7 @@ pub fn expiring_root(status: &v1::ClusterStatus) -> Option<Diagnostic> {
 /// Returns a diagnostic if other programs can take the id of a node for a user or a host.
 pub fn bare_ids(status: &v1::ClusterStatus) -> Option<(Kind, Diagnostic)> {
     let settings = status.settings.as_ref()?;
-    if !settings.role_in_subject? {
+    if !settings.role_in_subject() {
         let whose = if settings.role_in_new_subjects { "a node from before the upgrade" } else { "a node" };
         let message =
             format!("the common name of {whose} is its id, which other programs take for a user or a host");

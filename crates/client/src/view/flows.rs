@@ -57,13 +57,6 @@ pub fn is_stranger(name: &str) -> bool {
     name == STRANGERS || name.split_once('/').is_some_and(|(ip, _)| ip.parse::<std::net::IpAddr>().is_ok())
 }
 
-/// Returns true if the last attempt at one end of `flow` has failed at `since` or later. Strangers do not count.
-pub fn has_failed_since(flow: &v1::Flow, since: i64) -> bool {
-    let is_recent =
-        |end: &v1::FlowEnd| end.failing && end.last_failure.as_ref().is_some_and(|one| one.last_at >= since);
-    flow.by_caller.iter().chain(&flow.by_server).any(is_recent) && !is_stranger(&flow.caller)
-}
-
 /// Returns true if `name` is `wanted`, or an identity that ends in it.
 pub fn is_called(name: &str, wanted: &str) -> bool {
     let start = name.strip_suffix(wanted).filter(|_| !wanted.is_empty());
@@ -258,15 +251,12 @@ impl<'a> Row<'a> {
 pub fn coverage(list: &v1::FlowList) -> String {
     let mut text = format!("from the reports of {}, at most 10 s behind", count(list.reporting, "node"));
     if list.silent > 0 {
-        text += &format!(
-            "; none from {} (an older version, or `report_connections: false`)",
-            count(list.silent, "connected node")
-        );
+        text +=
+            &format!("; none from {} (`report_connections: false`)", count(list.silent, "connected node"));
     }
     if !list.managers_missing.is_empty() {
         let managers: Vec<String> = list.managers_missing.iter().map(|manager| short_node(manager)).collect();
-        text +=
-            &format!("; none from the nodes at manager {} (away, or an older version)", managers.join(", "));
+        text += &format!("; none from the nodes at manager {} (away)", managers.join(", "));
     }
     text
 }

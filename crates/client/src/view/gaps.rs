@@ -7,7 +7,7 @@ use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 
 use super::flows::label;
-use super::format::{count, named, short_node};
+use super::format::{count, short_node};
 
 /// The most names in an effect.
 const NAMES_MAX: usize = 100;
@@ -20,8 +20,6 @@ pub struct Cuts {
     pub cut: u64,
     /// Those that a listener or a peer entry keeps or drains.
     pub kept: u64,
-    /// Those of which an older node or manager does not say it.
-    pub unknown: u64,
 }
 
 impl Cuts {
@@ -32,8 +30,7 @@ impl Cuts {
         };
         let live = most(|end| end.live);
         let kept = most(|end| end.kept).min(live);
-        let unknown = most(|end| end.live.saturating_sub(end.cut).saturating_sub(end.kept)).min(live - kept);
-        Cuts { cut: live - kept - unknown, kept, unknown }
+        Cuts { cut: live - kept, kept }
     }
 
     /// Returns the sums of all flows.
@@ -41,44 +38,30 @@ impl Cuts {
         list.flows.iter().map(Cuts::of).fold(Cuts::default(), |sum, one| Cuts {
             cut: sum.cut.saturating_add(one.cut),
             kept: sum.kept.saturating_add(one.kept),
-            unknown: sum.unknown.saturating_add(one.unknown),
         })
     }
 }
 
-/// Returns the effects of a revocation on those connections of `list` that it does not cut, or may not cut.
+/// Returns the effects of a revocation on those connections of `list` that it does not cut.
 pub fn effects(list: &v1::FlowList, cluster: &str) -> Vec<v1::Effect> {
     let mut keepers = Vec::new();
-    let mut older = Vec::new();
     for flow in &list.flows {
         let (caller, server) = (label(&flow.caller, cluster), label(&flow.server, cluster));
         for kept in flow.by_caller.iter().chain(&flow.by_server).flat_map(|end| &end.kept_by) {
             let node = if kept.dialed { &caller } else { &server };
             keepers.push(format!("{caller} → {server} by {}", keeper(kept, node)));
         }
-        older.extend((Cuts::of(flow).unknown > 0).then(|| format!("{caller} → {server}")));
     }
-    let effect = |outcome: &str, count, mut names: Vec<String>, text: &str, remedy: &str| {
-        names.truncate(NAMES_MAX);
-        (count > 0).then(|| v1::Effect {
-            subject: "connection".to_owned(),
-            outcome: outcome.to_owned(),
-            count,
-            names,
-            text: text.to_owned(),
-            remedy: Some(remedy.to_owned()),
-        })
-    };
-    let all = Cuts::of_all(list);
-    let kept = effect("kept", all.kept, keepers, "live connections: kept open, not cut", END_KEPT);
-    let unknown = effect(
-        "unknown",
-        all.unknown,
-        older,
-        "live connections: cut unless `on_revocation` keeps them, which an older version does not report",
-        "check afterwards that they are gone: certus cluster connections",
-    );
-    kept.into_iter().chain(unknown).collect()
+    keepers.truncate(NAMES_MAX);
+    let count = Cuts::of_all(list).kept;
+    Vec::from_iter((count > 0).then(|| v1::Effect {
+        subject: "connection".to_owned(),
+        outcome: "kept".to_owned(),
+        count,
+        names: keepers,
+        text: "live connections: kept open, not cut".to_owned(),
+        remedy: Some(END_KEPT.to_owned()),
+    }))
 }
 
 /// Adds to the `effects` on connections what nodes have reported before: the connections that no revocation can name
@@ -170,32 +153,12 @@ pub fn of_enforcement(reply: &v1::EnforcementReply) -> Vec<(&'static str, Diagno
             ));
         }
     }
-    let older = match &reply.gaps_unknown {
-        Some(unknown) => named(&Vec::from_iter(unknown.names.iter().map(|node| short_node(node)))),
-        None if reply.connected > 0 => "the manager".to_owned(),
-        None => String::new(),
-    };
-    if !older.is_empty() {
-        let message = format!(
-            "{older}: an older version does not report kept connections, or trust that is not stored"
-        );
-        limits.push(("unknown", Diagnostic::new(error_code::VERSIONS_DIFFER, message)));
-    }
     limits
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_older_manager_promises_no_cut() {
-        let end = Some(v1::FlowEnd { live: 2, ..Default::default() });
-        let flow = v1::Flow { by_server: end, ..Default::default() };
-        assert_eq!(Cuts::of(&flow), Cuts { cut: 0, kept: 0, unknown: 2 });
-        let reply = v1::EnforcementReply { connected: 1, ..Default::default() };
-        assert_eq!(of_enforcement(&reply)[0].0, "unknown");
-    }
 
     #[test]
     fn a_withdrawal_names_the_gaps_that_nodes_have_reported() {
@@ -210,17 +173,14 @@ mod tests {
     }
 
     #[test]
-    fn an_enforcement_is_limited_by_each_gap_and_by_older_nodes() {
-        let labels = |gaps: v1::Gaps, older: &[&str]| {
-            let names = older.iter().map(ToString::to_string).collect();
-            let gaps_unknown = Some(v1::Names { count: older.len() as u64, names });
-            let reply =
-                v1::EnforcementReply { connected: 2, gaps: vec![gaps], gaps_unknown, ..Default::default() };
+    fn an_enforcement_is_limited_by_each_gap() {
+        let labels = |gaps: v1::Gaps| {
+            let reply = v1::EnforcementReply { connected: 2, gaps: vec![gaps], ..Default::default() };
             of_enforcement(&reply).into_iter().map(|(label, _)| label).collect::<Vec<_>>()
         };
         let why = Some(v1::Explanation { code: 3302, ..Default::default() });
-        assert!(labels(v1::Gaps { unsaved_certificate: why.clone(), ..Default::default() }, &[]).is_empty());
+        assert!(labels(v1::Gaps { unsaved_certificate: why.clone(), ..Default::default() }).is_empty());
         let all = v1::Gaps { kept: 1, unsaved_trust: why, lists_fail: true, ..Default::default() };
-        assert_eq!(labels(all, &["spiffe://prod/worker/old"]), ["kept", "unsaved", "program", "unknown"]);
+        assert_eq!(labels(all), ["kept", "unsaved", "program"]);
     }
 }

@@ -103,9 +103,6 @@ pub fn lifetime_text(detail: &v1::NodeDetail) -> String {
     let node = detail.node.clone().unwrap_or_default();
     let cert = node.newest.unwrap_or_default();
     let current = Lifetime::from_secs(u32::try_from(cert.not_after - cert.issued_at).unwrap_or_default());
-    if detail.lifetime_secs == 0 {
-        return format!("{current}; an older manager does not say which setting decides that");
-    }
     let next = Lifetime::from_secs(detail.lifetime_secs);
     if detail.admission.as_ref().is_some_and(|admission| !admission.may_renew) {
         return format!("{current}; it renews no more, because its rule was removed or suspended");
@@ -184,9 +181,7 @@ pub fn traffic_of(report: &v1::NodeReport) -> Result<&v1::Traffic, String> {
         None if format::role(&report.node) != "worker" => {
             Err(format!("{id} is no worker, and sends no reports"))
         }
-        None => Err(format!(
-            "no manager has a report of {id}: it is away, or it or its manager has an older version"
-        )),
+        None => Err(format!("no manager has a report of {id}: it or its manager is away")),
     }
 }
 

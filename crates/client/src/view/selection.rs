@@ -74,7 +74,7 @@ impl Certs {
         }
     }
 
-    /// Removes from a reply what managers do not filter, or older ones.
+    /// Removes from a reply what managers do not filter.
     pub fn retain(&self, page: &mut v1::CertList, now: UnixTime) {
         let from = self.expiring_after.map_or(i64::MIN, |within| now.plus(within).secs());
         page.certs.retain(|cert| cert.not_after >= from);

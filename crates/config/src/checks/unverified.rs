@@ -9,7 +9,7 @@ use certus_pki::Diagnostic;
 use super::admitted::asks_for_certificates;
 use crate::keys::{RawConfig, RawTls};
 use crate::reader::Reader;
-use crate::sections::crl::{Lists, OFF};
+use crate::sections::crl::OFF;
 use crate::sections::tls::Base;
 use crate::value::{Layers, Text};
 
@@ -21,10 +21,13 @@ impl Reader<'_> {
         &self,
         raw: &RawConfig,
         base: &Base<'_>,
-        lists: &Lists,
+        crl: Option<&certus_sources::CrlSpec>,
         (listeners, peers): (&mut [ListenerSpec], &mut [PeerSpec]),
     ) -> Result<(), Diagnostic> {
         let file = raw.tls.as_ref();
+        let all = listeners.iter().map(|spec| &spec.tls).chain(peers.iter().map(|spec| &spec.tls));
+        let is_crl_unused =
+            crl.is_some_and(|crl| all.flat_map(|tls| &tls.crl).all(|own| own.path != crl.path));
         for (raw, spec) in raw.listeners.iter().flatten().zip(&mut *listeners) {
             let keys = Layers { own: raw.value.tls.as_ref(), file };
             self.check_crl_outdated(&keys)?;
@@ -73,7 +76,7 @@ impl Reader<'_> {
                 let of_listeners = raw.listeners.iter().flatten().map(|raw| &raw.value.tls);
                 let of_peers = raw.peers.iter().flatten().map(|raw| &raw.value.tls);
                 let is_replaced = of_listeners.chain(of_peers).flatten().any(|own| own.crl.is_some());
-                self.check_file_keys(file, lists.is_unused() && !is_replaced, verifies)
+                self.check_file_keys(file, is_crl_unused && !is_replaced, verifies)
             }
             None => Ok(()),
         }

@@ -1,6 +1,6 @@
 //! `crl` and `crl_outdated` of `tls` sections: the CRLs of each listener and peer.
 
-use certus_node::{Crls, ListenerSpec, Mtls, PeerSpec, TlsSpec};
+use certus_node::{ListenerSpec, Mtls, PeerSpec, TlsSpec};
 use certus_pki::{Diagnostic, OnOutdated};
 use certus_sources::{CrlSpec, MaterialSpec};
 
@@ -13,15 +13,6 @@ use crate::value::Layers;
 
 /// The value of `crl` that turns off the top-level CRLs for one listener or peer.
 pub(crate) const OFF: &str = "off";
-
-/// The CRLs of a configuration.
-#[derive(Debug, Default)]
-pub struct Lists {
-    /// The CRL settings of the top-level `tls`.
-    pub(crate) of_file: Option<CrlSpec>,
-    /// The CRLs that listeners and peers use.
-    pub crls: Crls,
-}
 
 /// A CRL file, as `config check` reads it.
 #[derive(Debug)]
@@ -37,16 +28,16 @@ pub(crate) struct CrlReference {
 
 impl Reader<'_> {
     /// Reads the CRL settings of all listeners and peers that verify certificates by roots other than a cluster's.
-    pub(crate) fn lists(
+    /// Returns those of the top-level `tls`.
+    pub(crate) fn crls(
         &self,
         raw: &RawConfig,
         base: &Base<'_>,
-        listeners: &[ListenerSpec],
-        peers: &[PeerSpec],
-    ) -> Result<(Lists, Vec<CrlReference>), Diagnostic> {
+        listeners: &mut [ListenerSpec],
+        peers: &mut [PeerSpec],
+    ) -> Result<(Option<CrlSpec>, Vec<CrlReference>), Diagnostic> {
         let file = raw.tls.as_ref();
-        let mut lists =
-            Lists { of_file: self.crl(&Layers { own: file, file: None })?, crls: Crls::default() };
+        let of_file = self.crl(&Layers { own: file, file: None })?;
         let mut references: Vec<CrlReference> = Vec::new();
         let mut read = |kind: &str, name: &str, own: Option<&RawTls>, tls: &TlsSpec, verifies: bool| {
             let keys = Layers { own, file };
@@ -74,15 +65,13 @@ impl Reader<'_> {
         };
         for (raw, spec) in raw.listeners.iter().flatten().zip(listeners) {
             let verifies = !spec.plaintext && spec.tls.mtls != Mtls::Off;
-            let crl = read("listener", &spec.name, raw.value.tls.as_ref(), &spec.tls, verifies)?;
-            lists.crls.listeners.extend(crl.map(|crl| (spec.name.clone(), crl)));
+            spec.tls.crl = read("listener", &spec.name, raw.value.tls.as_ref(), &spec.tls, verifies)?;
         }
         for (raw, spec) in raw.peers.iter().flatten().zip(peers) {
             let verifies = !spec.plaintext && spec.tls.strict;
-            let crl = read("peer", &spec.name, raw.value.tls.as_ref(), &spec.tls, verifies)?;
-            lists.crls.peers.extend(crl.map(|crl| (spec.name.clone(), crl)));
+            spec.tls.crl = read("peer", &spec.name, raw.value.tls.as_ref(), &spec.tls, verifies)?;
         }
-        Ok((lists, references))
+        Ok((of_file, references))
     }
 
     fn crl(&self, keys: &Layers<'_, RawTls>) -> Result<Option<CrlSpec>, Diagnostic> {
@@ -102,14 +91,6 @@ impl Reader<'_> {
                 .error_at(raw, "crl: has no effect, because no certificate is verified here")
                 .hint("mtls: true for a listener, strict: true for a peer"),
         }
-    }
-}
-
-impl Lists {
-    /// Returns whether the top-level `tls` names CRLs that no listener and no peer uses.
-    pub(crate) fn is_unused(&self) -> bool {
-        let mut used = self.crls.listeners.values().chain(self.crls.peers.values());
-        self.of_file.as_ref().is_some_and(|of_file| used.all(|crl| crl.path != of_file.path))
     }
 }
 

@@ -7,7 +7,6 @@ use certus_node::{
 use certus_pki::{AgentId, Allow, Diagnostic, KeyPolicy};
 use zeroize::Zeroizing;
 
-use super::crl::Lists;
 use super::tls::{self, Base, Endpoint, mtls_word};
 use super::{allow, bearer, limits};
 use crate::NodeKind;
@@ -319,8 +318,8 @@ pub(super) fn tls_keys(plaintext: bool, tls: &TlsSpec) -> String {
 }
 
 /// Returns a listener as `config info` prints it.
-pub(crate) fn shown_listener(spec: &ListenerSpec, lists: &Lists) -> Doc {
-    let crl = (lists.crls.listeners.get(&spec.name), lists.of_file.is_some());
+pub(crate) fn shown_listener(spec: &ListenerSpec, file_has_crl: bool) -> Doc {
+    let crl = (spec.tls.crl.as_ref(), file_has_crl);
     let ProxyProtocol { accept, send } = spec.proxy_protocol;
     let proxy_protocol = ShownProxyProtocol { accept: Some(Doc::Flag(accept)), send: Some(Doc::Flag(send)) };
     let shown = ShownListener {
@@ -341,8 +340,8 @@ pub(crate) fn shown_listener(spec: &ListenerSpec, lists: &Lists) -> Doc {
 }
 
 /// Returns a peer as `config info` prints it.
-pub(crate) fn shown_peer(spec: &PeerSpec, lists: &Lists) -> Doc {
-    let crl = (lists.crls.peers.get(&spec.name), lists.of_file.is_some());
+pub(crate) fn shown_peer(spec: &PeerSpec, file_has_crl: bool) -> Doc {
+    let crl = (spec.tls.crl.as_ref(), file_has_crl);
     let shown = ShownPeer {
         name: Some(Doc::text(&spec.name)),
         id: Some(Doc::text(&spec.id)),

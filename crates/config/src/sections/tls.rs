@@ -93,6 +93,8 @@ impl Reader<'_> {
             }
         }
         let spec = TlsSpec {
+            // Set when the roots of all sections are known.
+            crl: None,
             strict: self.flag("strict", verified.get(|tls| &tls.strict), default.strict)?,
             mtls: self.mtls(base, &keys, default.mtls)?,
             keys: match of_mesh.get(|tls| &tls.key_types) {

@@ -27,15 +27,7 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
     let name = visit.get("name");
     let reason = visit.parsed("reason")?.unwrap_or(Reason::Unspecified);
     let request = v1::RevokeRequest { name: name.to_owned(), reason: reason.number().into() };
-    let preview = visit.managers.preview_with_connections(Kind::Revoke(request)).await.map_err(|why| {
-        match why.code {
-            error_code::VERSIONS_DIFFER => why.hint(format!(
-                "older managers have no dry run. Run `{}`",
-                visit.command("cert revoke --wait", &[("", name)])
-            )),
-            _ => why,
-        }
-    })?;
+    let preview = visit.managers.preview_with_connections(Kind::Revoke(request)).await?;
     let certs = visit.managers.cert(name).await.unwrap_or_default();
     let holder = certs.first().map(|cert| cert.node.as_str()).unwrap_or_default();
     let id = if holder.is_empty() { name.to_owned() } else { short_node(holder) };
@@ -73,7 +65,7 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
             let note = more + &table.note;
             let all = Cuts::of_all(&list);
             Block::Table(Table {
-                title: if all.kept == 0 && all.unknown == 0 {
+                title: if all.kept == 0 {
                     "Live connections that it cuts"
                 } else {
                     "Live connections: not all are cut"

@@ -93,9 +93,7 @@ async fn selected(visit: &Visit, selection: &selection::Certs, table: Table) -> 
             let request = v1::ListCertsRequest { after, limit, services, ..selection.request(visit.now) };
             let mut page = visit.managers.certs(request).await?;
             selection.retain(&mut page, visit.now);
-            // An older manager knows no services, and lists nodes again.
-            let of_nodes =
-                page.certs.iter().filter(|_| !services).map(|cert| (rank(visit, cert), row(visit, cert)));
+            let of_nodes = page.certs.iter().map(|cert| (rank(visit, cert), row(visit, cert)));
             let of_services = page
                 .services
                 .iter()

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use certus_client::view::flows::{self, FlowState, Party, Row, coverage};
 use certus_client::view::judgement::FAILING_FOR;
-use certus_pki::{Diagnostic, error_code};
+use certus_pki::Diagnostic;
 use certus_wire::v1;
 
 use crate::address::address;
@@ -70,10 +70,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
 /// Returns the drawing and the table for the page of one node or workload.
 pub(super) async fn of_party(visit: &Visit, identity: &str) -> Result<Vec<Block>, Diagnostic> {
     let mut request = v1::ListFlowsRequest { party: identity.to_owned(), ..Default::default() };
-    let (list, _) = match fetch(visit, &mut request, true).await {
-        Err(why) if why.code == error_code::VERSIONS_DIFFER => return Ok(Vec::new()),
-        list => list?,
-    };
+    let (list, _) = fetch(visit, &mut request, true).await?;
     let rows = worst_first(visit, &list);
     let mut table = table(visit, &list, &rows[..rows.len().min(OF_PARTY_MAX)]);
     table.links.push(("All its connections", address("/map", &[("node", identity)])));

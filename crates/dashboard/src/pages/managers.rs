@@ -87,10 +87,9 @@ fn rotation(visit: &Visit, status: &v1::ClusterStatus) -> Vec<Message> {
             .detail(Some(following)),
     }];
     let lacks = |node: &v1::NodeBehind| {
-        let why = match (node.older_version, node.files) {
-            (true, _) => "keeps the former root: install this version there",
-            (_, true) => "has the new root, but not in the files of other programs",
-            _ => "does not have the new root yet",
+        let why = match node.files {
+            true => "has the new root, but not in the files of other programs",
+            false => "does not have the new root yet",
         };
         Message::new("behind", Tone::Warning, &format!("`{}` {why}", short_node(&node.node)))
     };

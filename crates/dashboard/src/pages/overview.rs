@@ -3,7 +3,7 @@
 use certus_client::view::alarms::{self, Alarm, Kind, Severity};
 use certus_client::view::format::{at, count, short_node, thousands};
 use certus_client::view::steps;
-use certus_pki::{Diagnostic, error_code};
+use certus_pki::Diagnostic;
 use certus_wire::v1;
 
 use super::timeline;
@@ -19,13 +19,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
     let (status, outlook) =
         tokio::join!(visit.managers.status(), visit.managers.outlook(timeline::ends(visit)));
     let status = status?;
-    let timeline = match outlook {
-        Ok(outlook) => Block::Timeline(timeline::of(visit, outlook, &status)),
-        Err(why) if why.code == error_code::VERSIONS_DIFFER => {
-            Block::Messages("What expires when", vec![Message::of("unknown", Tone::Quiet, &why)])
-        }
-        Err(why) => return Err(why),
-    };
+    let timeline = Block::Timeline(timeline::of(visit, outlook?, &status));
     let mut blocks = vec![Block::Messages("What needs you now", messages_of(&alarms::of(&status)))];
     let left = Vec::from_iter((1..).zip(steps::of(&status)).map(step));
     blocks.extend((!left.is_empty()).then_some(Block::Messages("What is left to do, in this order", left)));

@@ -3,7 +3,7 @@
 use certus_client::view::format;
 use certus_client::view::manual::code_of;
 use certus_client::view::selection::{Certs, Nodes, Tokens};
-use certus_pki::{Diagnostic, SerialPart, error_code};
+use certus_pki::{Diagnostic, SerialPart};
 use certus_wire::v1;
 
 use super::{certs, explain, nodes, rules, tokens, workloads};
@@ -63,7 +63,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
         .map(|cert| certs::row(visit, cert));
     let found_certs = of_serial
         .chain(by_serial.services.iter().chain(&services.services).map(|cert| certs::service(visit, cert)));
-    let (all_workloads, all_rules, all_tokens) = (or_none(all_workloads)?, or_none(all_rules)?, all_tokens?);
+    let (all_workloads, all_rules, all_tokens) = (all_workloads?, all_rules?, all_tokens?);
     let of_name = Tokens { prefix, ..Tokens::default() };
     let more = |list: &str, prefix: &str, next: &[u8]| {
         Vec::from_iter((!next.is_empty()).then(|| ("More", address(list, &[("prefix", prefix)]))))
@@ -114,9 +114,4 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
 
 fn table(title: &'static str, headings: &[&'static str], rows: impl Iterator<Item = Vec<Cell>>) -> Table {
     Table { rows: rows.take(SHOWN as usize).collect(), ..Table::new(title, headings, "None so far.") }
-}
-
-/// An older manager has no rules.
-fn or_none<T>(list: Result<Vec<T>, Diagnostic>) -> Result<Vec<T>, Diagnostic> {
-    list.or_else(|why| if why.code == error_code::VERSIONS_DIFFER { Ok(Vec::new()) } else { Err(why) })
 }

@@ -29,9 +29,8 @@ const PERIODS: [(&str, i64, &str); 11] = [
 pub(super) const EXPIRED_SERVICES: &str = "/certs?kind=services&show=all&expiring=1s";
 
 /// The lanes: the kind in the protocol, its label, its list, and whether that list has filters for the periods.
-const LANES: [(&str, &str, &str, bool); 13] = [
+const LANES: [(&str, &str, &str, bool); 12] = [
     ("expired", "Services, not renewed", EXPIRED_SERVICES, false),
-    ("node", "Workers, managers", "/certs", false),
     ("worker", "Workers", "/certs?role=worker", true),
     ("manager", "Managers", "/certs?role=manager", true),
     ("service", "Services", "/certs?held_by=service", true),
@@ -53,8 +52,7 @@ pub(super) fn of(visit: &Visit, mut outlook: v1::OutlookReply, status: &v1::Clus
     outlook.kinds.extend(expired_services(status));
     let of_kind = |kind: &str| outlook.kinds.iter().find(|expiries| expiries.kind == kind);
     let lane = |(kind, label, list, has_periods): &(&str, &str, &str, bool)| {
-        // Only an older manager does not divide the nodes.
-        let expiries = of_kind(kind).filter(|_| *kind != "node" || of_kind("manager").is_none())?;
+        let expiries = of_kind(kind)?;
         let mark = |(period, number): (usize, &u64)| {
             let filter = |period: Option<usize>| {
                 period.and_then(|at| PERIODS.get(at)).map_or("", |(.., filter)| filter)

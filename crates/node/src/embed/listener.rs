@@ -189,7 +189,13 @@ impl AcceptLoop {
             }
             Ok(Ok(_)) => {
                 let began = Instant::now();
-                let outcome = self.handshakes.reserve().await?.run(self.server.accept(tcp)).await?;
+                let outcome = self
+                    .handshakes
+                    .reserve()
+                    .await?
+                    .run(self.server.accept(tcp))
+                    .await?
+                    .map_err(|failed| failed.cause);
                 self.inner.audit.metrics.time_handshake(path.side, began, &outcome);
                 outcome
             }

@@ -128,7 +128,10 @@ impl AcceptLoop {
         let began = Instant::now();
         let handshake = async {
             let handshake = self.handshakes.reserve().await?;
-            handshake.run(self.server.accept_quic(incoming, self.options.limits.streams)).await
+            handshake
+                .run(self.server.accept_quic(incoming, self.options.limits.streams))
+                .await
+                .map(|outcome| outcome.map_err(|failed| failed.cause))
         };
         let outcome = tokio::select! {
             () = slot.evicted() => Err(ConnectionSlot::eviction()),

@@ -101,9 +101,6 @@ pub(crate) struct CredentialTask {
     pub(crate) staleness: Staleness,
     /// Closed while revocation data is stale, if that is the policy.
     pub(crate) gate: StaleGate,
-    /// True if the manager reports the current holders of certificates. Older managers cannot: then a
-    /// connection ends when the peer's certificate expires.
-    pub(crate) manager_reports_holders: bool,
     /// The manager at the other end of the watch stream.
     pub(crate) manager: WatchedManager,
     /// True from a rejection of roots until a manager sends trust that this node accepts. Meanwhile the node
@@ -204,7 +201,7 @@ impl CredentialTask {
     /// Sets how long a connection waits for the state of its peer's identity: at most as long as revocation
     /// data may age.
     fn follow_peers(&self) {
-        self.publisher.follow_peers(self.manager_reports_holders.then_some(self.staleness.after));
+        self.publisher.follow_peers(Some(self.staleness.after));
     }
 
     fn begin_renewal(&mut self) {
@@ -272,10 +269,6 @@ impl CredentialTask {
                 self.record_contact();
             }
             CredentialEvent::Watch(WatchEvent::Managers(addresses)) => self.store_managers(&addresses).await,
-            CredentialEvent::Watch(WatchEvent::KnowsHolders(knows)) => {
-                self.manager_reports_holders = knows;
-                self.follow_peers();
-            }
             CredentialEvent::Watch(WatchEvent::Holders(holders)) => {
                 self.record_contact();
                 self.record_caught_up();

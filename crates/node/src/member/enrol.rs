@@ -24,14 +24,13 @@ use certus_runtime::boxed;
 use certus_runtime::metrics::Metrics;
 use certus_runtime::ownership::Ownership;
 use certus_sources::oidc::OidcSource;
-use certus_tls::HandshakeError;
+use certus_tls::{Clock, HandshakeError};
 use certus_wire::v1;
 use parking_lot::Mutex;
 
 use crate::member::journal::Journal;
 use crate::member::kept_file::KeptFile;
 use crate::member::readmission::refusal;
-use crate::spec::NodeOptions;
 pub use error::EnrolError;
 
 /// How a node without usable credentials joins.
@@ -54,6 +53,27 @@ pub enum JoinMethod {
         /// Verifies the managers.
         pin: Pin,
     },
+}
+
+/// Who a node is, and the join token with which it may become that.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct EnrolOptions {
+    /// The node's role.
+    pub role: Role,
+    /// The node's id. Optional if the data directory has exactly one identity of the role.
+    pub id: Option<NodeId>,
+    /// The join token. Used only if the data directory has no usable credentials.
+    pub token: Option<JoinToken>,
+    /// The clock.
+    pub clock: Clock,
+}
+
+impl EnrolOptions {
+    /// Creates options with the machine's clock, and without an id or a token.
+    pub fn new(role: Role) -> EnrolOptions {
+        EnrolOptions { role, id: None, token: None, clock: certus_runtime::clock::system_clock() }
+    }
 }
 
 /// The settings of a join.
@@ -79,7 +99,7 @@ pub struct Enrolled {
 #[derive(Clone, Copy)]
 struct Applicant<'a> {
     dir: &'a NodeDir,
-    options: &'a NodeOptions,
+    options: &'a EnrolOptions,
     managers: &'a [String],
     timeout: Lifetime,
 }
@@ -91,7 +111,7 @@ struct Applicant<'a> {
 #[boxed]
 pub async fn enrol(
     node_dir: &NodeDir,
-    options: &NodeOptions,
+    options: &EnrolOptions,
     managers: &[String],
 ) -> Result<Enrolled, EnrolError> {
     enrol_by(node_dir, options, managers, &Enrolment::default()).await
@@ -101,7 +121,7 @@ pub async fn enrol(
 #[boxed]
 pub(crate) async fn enrol_by(
     dir: &NodeDir,
-    options: &NodeOptions,
+    options: &EnrolOptions,
     managers: &[String],
     enrolment: &Enrolment,
 ) -> Result<Enrolled, EnrolError> {
@@ -189,7 +209,7 @@ async fn load_or_join(
 }
 
 /// Returns the journal of a node that may not start. Restored managers may lack what only it knows.
-async fn return_journal(dir: &IdentityDir, options: &NodeOptions, managers: &[String]) {
+async fn return_journal(dir: &IdentityDir, options: &EnrolOptions, managers: &[String]) {
     let stored = dir.load().ok().flatten();
     let Some(publisher) = stored.and_then(|stored| stored.publisher(options.clock.clone()).ok()) else {
         return;
@@ -218,13 +238,14 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 async fn ask_managers(
     dir: &IdentityDir,
     stored: &Stored,
-    options: &NodeOptions,
+    options: &EnrolOptions,
     managers: &[String],
 ) -> Option<Result<(), ApiError>> {
     let publisher = stored.publisher(options.clock.clone()).ok()?;
     let api = Api::of_node(managers.to_vec(), &learned(dir), publisher.credentials(), Metrics::new());
     // Any node may make this call, and it changes nothing.
-    let call = api.cluster(async |mut cluster| cluster.list_managers(v1::ListManagersRequest {}).await);
+    let call =
+        api.cluster(async |mut cluster| cluster.list_managers(v1::ListManagersRequest::default()).await);
     Some(tokio::time::timeout(CHECK_TIMEOUT, call).await.ok()?.map(drop))
 }
 
@@ -233,7 +254,7 @@ async fn ask_managers(
 async fn refused_by_managers(
     dir: &IdentityDir,
     stored: &Stored,
-    options: &NodeOptions,
+    options: &EnrolOptions,
     managers: &[String],
 ) -> Option<Diagnostic> {
     let node = &stored.identity;
@@ -295,7 +316,7 @@ fn continue_expired(dir: &IdentityDir, error: EnrolError) -> Result<Stored, Enro
 
 async fn join_any_manager(
     dir: &IdentityDir,
-    options: &NodeOptions,
+    options: &EnrolOptions,
     managers: &[String],
     token: &JoinToken,
     id: &NodeId,

@@ -44,8 +44,6 @@ pub(crate) enum WatchEvent {
     Heartbeat,
     /// The managers' addresses.
     Managers(Vec<String>),
-    /// True if this manager reports the current holders of certificates.
-    KnowsHolders(bool),
     /// The current certificates of peers whose presented certificates expire.
     Holders(Vec<(CertId, Holder)>),
     /// The stream ended. The next attempt follows after a pause.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_client::api::{
-    Api, ApiError, Approval, ApprovalRequest, ByRule, JoinError, JoinFirstError, JoinParameters, Joined,
-    PendingApproval, ask_approval, join_first, successor_root,
+    Api, ApiError, Approval, ApprovalRequest, ByRule, JoinError, JoinParameters, Joined, PendingApproval,
+    ask_approval, join_first, successor_root,
 };
 use certus_client::files::{IdentityDir, Stored};
 use certus_os::files::FileError;
@@ -132,7 +132,7 @@ impl Recovery {
         self.enforced.send_modify(|enforced| enforced.is_paused = true);
         let mut joined = join().await;
         for _ in 1..JOIN_ATTEMPTS {
-            if matches!(&joined, Err(JoinFirstError::Join(error)) if error.is_passing()) {
+            if matches!(&joined, Err(error) if error.is_passing()) {
                 tokio::time::sleep(JOIN_PAUSE).await;
                 joined = join().await;
             }
@@ -143,8 +143,8 @@ impl Recovery {
                 tracing::info!(manager, "joined again with a fresh token");
                 Some(joined)
             }
-            Err(JoinFirstError::NoAddress) => None,
-            Err(JoinFirstError::Join(error)) => {
+            Err(JoinError::NoAddress) => None,
+            Err(error) => {
                 let why = error.explain();
                 tracing::warn!(code = %why.code, %why, hint = why.hint,
                     "cannot join again with a fresh token");

@@ -9,7 +9,7 @@ use certus_client::skew::ClockCheck;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::renewal::backoff_secs;
 use certus_pki::{Bundle, KeptTrust, Revocation};
-use certus_pki::{Epoch, Feature, Features, UnixTime, defaults, error_code};
+use certus_pki::{Epoch, Features, UnixTime, defaults, error_code};
 use certus_runtime::clock::{duration, jitter, wait};
 use certus_tls::Credentials;
 use certus_wire::{HOLDERS_AT_ONCE, KEPT_AT_ONCE, cert_id_to_wire, epoch_to_wire, kept_to_wire, v1};
@@ -211,6 +211,7 @@ async fn watch_once(
     let mut reported_gaps = gaps::report(credentials, state);
     let first = v1::WatchReport {
         understands: Features::own_names(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         kept,
         gaps: Some(reported_gaps.clone()),
         journal: journal.head(),
@@ -250,13 +251,9 @@ async fn watch_once(
     }
     let stay = STAY_MIN + STAY_SPREAD.mul_f64(f64::from(jitter()) / 255.0);
     let reselect_at = tokio::time::Instant::now() + stay;
-    // None until the manager reports its features; older managers report none.
-    let mut knows_holders = None;
-    let mut knows_dependents = false;
     let mut dependent_changes = dependents.changes();
     dependent_changes.mark_changed();
     dependents.connected();
-    let mut knows_reports = false;
     let mut traffic = traffic.clone();
     traffic.mark_changed();
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
@@ -266,7 +263,7 @@ async fn watch_once(
             () = tokio::time::sleep_until(reselect_at), if api.addresses().len() > 1 => {
                 return StreamEnd::ReselectManager;
             }
-            _ = checks.tick(), if knows_holders == Some(true) => {
+            _ = checks.tick() => {
                 journal.save().await;
                 let expiring = credentials.expiring_peers(HOLDERS_AT_ONCE);
                 let gaps = changed(&mut reported_gaps, gaps::report(credentials, state));
@@ -278,7 +275,7 @@ async fn watch_once(
                     return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
                 }
             }
-            Ok(()) = dependent_changes.changed(), if knows_dependents => {
+            Ok(()) = dependent_changes.changed() => {
                 let dependents = Some(dependents.report());
                 if reports.send(v1::WatchReport { dependents, ..report(reported.epoch, 0) }).await.is_err() {
                     return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
@@ -290,7 +287,7 @@ async fn watch_once(
                     return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
                 }
             }
-            Ok(()) = traffic.changed(), if knows_reports => {
+            Ok(()) = traffic.changed() => {
                 let traffic = traffic.borrow_and_update().clone();
                 if traffic.is_some()
                     && reports.send(v1::WatchReport { traffic, ..report(reported.epoch, 0) }).await.is_err()
@@ -301,24 +298,10 @@ async fn watch_once(
             update = stream.next_within(duration(defaults::SILENCE_MAX)) => {
                 let event = match update {
                     Some(Ok(Some(update))) => {
-                        // Zero from older managers.
-                        if update.now != 0 {
-                            clocks.record(UnixTime::from_secs(update.now), &stream.address());
-                        }
+                        clocks.record(UnixTime::from_secs(update.now), &stream.address());
                         if update.report {
                             // If the queue is full, the queued report serves as the sign of life.
                             let _ = reports.try_send(report(reported.epoch, 0));
-                        }
-                        if knows_holders.is_none() {
-                            let features = Features::of_names(&update.understands);
-                            knows_dependents = features.contains(Feature::OtherPrograms);
-                            knows_reports = features.contains(Feature::Reports);
-                            let knows = features.contains(Feature::Holders);
-                            knows_holders = Some(knows);
-                            let event = WatchEvent::KnowsHolders(knows);
-                            if events.send(CredentialEvent::Watch(event)).await.is_err() {
-                                return StreamEnd::TaskEnded;
-                            }
                         }
                         match update.kind {
                             Some(v1::watch_update::Kind::Renew(due)) => {

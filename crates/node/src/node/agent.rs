@@ -23,7 +23,7 @@ impl NodeBuilder<ForAgent> {
     /// A [`StartError`]. Nothing runs then, and a previous process continues.
     #[boxed]
     pub async fn start(self) -> Result<Node, StartError> {
-        let Settings { material, listeners, peers, crls, .. } = self.settings;
+        let Settings { material, listeners, peers, .. } = self.settings;
         let (dir, inherited, serving, hands_over) = match self.succession {
             Some(Succession { dir, inherited, serving, hands_over }) => {
                 (Some(dir), inherited, serving, hands_over)
@@ -46,7 +46,6 @@ impl NodeBuilder<ForAgent> {
             member: None,
             listeners,
             peers,
-            crls,
             own: Some(own),
             admin_ports: self.admin_ports,
             parser: self.parser,

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use certus_pki::{Diagnostic, JoinToken, NodeId, Role};
+use certus_pki::{Diagnostic, JoinToken, NodeId};
 use certus_runtime::clock::system_clock;
 use certus_sources::ct_watch::CtWatchSpec;
 use certus_tls::Clock;
@@ -12,7 +12,6 @@ use crate::config_handle::{Parser, Settings};
 use crate::crl_file::CrlFileSpec;
 use crate::member::enrol::Enrolment;
 use crate::programs::Probe;
-use crate::spec::{AgentOptions, NodeOptions};
 use crate::takeover::Succession;
 
 /// Starts a [`Node`](crate::Node). Its [`Settings`] can change later; the other options cannot.
@@ -35,7 +34,7 @@ use crate::takeover::Succession;
 pub struct NodeBuilder<Kind> {
     pub(super) kind: Kind,
     pub(super) data_dir: PathBuf,
-    pub(crate) settings: Settings,
+    pub(super) settings: Settings,
     pub(super) succession: Option<Succession>,
     pub(super) admin_ports: AdminPorts,
     pub(super) watch_ct: Option<CtWatchSpec>,
@@ -45,7 +44,6 @@ pub struct NodeBuilder<Kind> {
 
 /// The kind of a [`NodeBuilder`] for a node of a cluster.
 pub struct ForWorker {
-    pub(super) role: Role,
     pub(super) id: Option<NodeId>,
     pub(super) token: Option<JoinToken>,
     pub(super) enrolment: Enrolment,
@@ -111,7 +109,11 @@ impl<Kind> NodeBuilder<Kind> {
 impl NodeBuilder<ForWorker> {
     /// Begins a worker that keeps its credentials in `data_dir`.
     pub fn worker(data_dir: impl Into<PathBuf>) -> Self {
-        NodeOptions::new(data_dir, Role::Worker).into()
+        let enrolment = Enrolment::default();
+        NodeBuilder::new(
+            ForWorker { id: None, token: None, enrolment, publish: None, delivery: None },
+            data_dir.into(),
+        )
     }
 
     /// Sets the id. It is optional if the data directory has exactly one identity.
@@ -152,35 +154,12 @@ impl NodeBuilder<ForAgent> {
     /// Begins an agent that keeps its end-to-end key in `data_dir`. The path may be empty if
     /// [`Settings::material`] has a certificate.
     pub fn agent(data_dir: impl Into<PathBuf>) -> Self {
-        AgentOptions::new(data_dir).into()
+        NodeBuilder::new(ForAgent { name: "certus-agent".to_owned() }, data_dir.into())
     }
 
     /// Sets the name in a generated certificate.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.kind.name = name.into();
         self
-    }
-}
-
-impl From<NodeOptions> for NodeBuilder<ForWorker> {
-    fn from(options: NodeOptions) -> Self {
-        let NodeOptions { role, id, token, publish, listeners, peers, managers, staleness, .. } = options;
-        let kind = ForWorker { role, id, token, publish, enrolment: Enrolment::default(), delivery: None };
-        NodeBuilder::new(kind, options.data_dir)
-            .settings(Settings { listeners, peers, managers, staleness, ..Settings::default() })
-            .admin_ports(AdminPorts::new(options.metrics_listen, options.metrics_open, options.health_listen))
-            .watch_ct(options.watch_ct)
-            .clock(options.clock)
-    }
-}
-
-impl From<AgentOptions> for NodeBuilder<ForAgent> {
-    fn from(options: AgentOptions) -> Self {
-        let AgentOptions { name, material, listeners, peers, .. } = options;
-        NodeBuilder::new(ForAgent { name }, options.data_dir)
-            .settings(Settings { material, listeners, peers, ..Settings::default() })
-            .admin_ports(AdminPorts::new(options.metrics_listen, options.metrics_open, options.health_listen))
-            .watch_ct(options.watch_ct)
-            .clock(options.clock)
     }
 }

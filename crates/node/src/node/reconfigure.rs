@@ -2,8 +2,8 @@
 
 use certus_pki::diagnostic::Explain;
 
-use crate::config_handle::{NodeConfig, Settings};
-use crate::proxy::{Crls, Proxy, ProxyError, Reloaded};
+use crate::config_handle::Settings;
+use crate::proxy::{ProxyError, Reloaded};
 use certus_sources::oidc::{OidcSource, TokenSource};
 
 impl super::Node {
@@ -16,7 +16,6 @@ impl super::Node {
         let Settings {
             listeners,
             peers,
-            crls,
             material,
             managers,
             staleness,
@@ -24,26 +23,9 @@ impl super::Node {
             certificates,
             report_connections,
         } = settings;
-        let next = NodeConfig { material, listeners, peers, managers, staleness };
         // Held to the end, so that two calls do not mix their settings.
         let mut proxy = self.proxy.write().await;
-        let done = self.apply_part(&mut proxy, next, Some(crls)).await?;
-        self.set_workloads(&workloads);
-        self.set_certificates(certificates);
-        self.set_reporting(report_connections);
-        Ok(done)
-    }
-
-    /// Applies the settings that can be refused. Without `crls`, the current ones stay.
-    pub(crate) async fn apply_part(
-        &self,
-        proxy: &mut Proxy,
-        next: NodeConfig,
-        crls: Option<Crls>,
-    ) -> Result<Reloaded, ProxyError> {
-        let managers = next.managers.clone();
-        let staleness = next.staleness;
-        let done = self.config_handle.reload(proxy, next, crls).await?;
+        let done = self.config_handle.reload(&mut proxy, &material, listeners, peers).await?;
         *self.bound.lock() = proxy.all_bound();
         let Some(member) = &self.member else { return Ok(done) };
         if !managers.is_empty()
@@ -58,6 +40,9 @@ impl super::Node {
             .events
             .send(crate::member::events::CredentialEvent::Reconfigured(managers, staleness))
             .await;
+        self.set_workloads(&workloads);
+        self.set_certificates(certificates);
+        self.set_reporting(report_connections);
         Ok(done)
     }
 

@@ -18,12 +18,12 @@ use tokio_util::sync::CancellationToken;
 use super::{ForWorker, Member, Node, NodeBuilder, StartError, Startup, notify_previous, programs};
 use crate::member::credential_task::{CredentialTask, Disk, State, WatchedManager};
 use crate::member::dependents::Dependents;
-use crate::member::enrol::{Enrolled, JoinMethod, enrol_by, learned};
+use crate::member::enrol::{EnrolOptions, Enrolled, JoinMethod, enrol_by, learned};
 use crate::member::events::{EVENTS_QUEUED_MAX, Enforced};
 use crate::member::kept_file::KeptFile;
 use crate::member::watch::{Reported, run as watch_managers};
 use crate::proxy::{self, StaleGate};
-use crate::spec::{NodeOptions, OnStale, Staleness};
+use crate::spec::{OnStale, Staleness};
 use crate::takeover::Succession;
 
 /// How long a start waits for a manager that neither answers nor refuses the connection. TCP repeats a lost SYN after
@@ -39,21 +39,15 @@ impl NodeBuilder<ForWorker> {
     /// A [`StartError`]. Nothing runs then, and a previous process continues.
     #[boxed]
     pub async fn start(self) -> Result<Node, StartError> {
-        let ForWorker { role, id, token, enrolment, mut publish, delivery } = self.kind;
+        let ForWorker { id, token, enrolment, mut publish, delivery } = self.kind;
         let settings = self.settings;
         let programs = programs::of(settings.certificates, &mut publish, delivery);
-        let options = NodeOptions {
-            id,
-            token,
-            managers: settings.managers,
-            clock: self.clock,
-            ..NodeOptions::new(self.data_dir, role)
-        };
+        let options = EnrolOptions { role: certus_pki::Role::Worker, id, token, clock: self.clock };
         let Succession { dir, inherited, serving, hands_over } = match self.succession {
             Some(succession) => succession,
-            None => Succession::none(NodeDir::open(&options.data_dir).map_err(StartError::File)?),
+            None => Succession::none(NodeDir::open(&self.data_dir).map_err(StartError::File)?),
         };
-        let managers = match &options.managers[..] {
+        let managers = match &settings.managers[..] {
             [] => dir.managers().map_err(StartError::File)?,
             configured => configured.to_vec(),
         };
@@ -72,7 +66,7 @@ impl NodeBuilder<ForWorker> {
         });
         let (is_reporting, reporting) = watch::channel(settings.report_connections);
         let member = Member {
-            data_dir: options.data_dir.clone(),
+            data_dir: self.data_dir.clone(),
             is_reporting,
             events: events.clone(),
             state: seen,
@@ -87,7 +81,6 @@ impl NodeBuilder<ForWorker> {
             member: Some(member),
             listeners: settings.listeners,
             peers: settings.peers,
-            crls: settings.crls,
             parser: self.parser,
             own: None,
             admin_ports: self.admin_ports,
@@ -151,7 +144,6 @@ impl NodeBuilder<ForWorker> {
             },
             unused_token,
             stale: contact == proxy::NEVER,
-            manager_reports_holders: true,
             manager: WatchedManager::default(),
             has_rejected_roots: false,
             watch_lost: None,

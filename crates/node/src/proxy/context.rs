@@ -17,7 +17,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::proxy::credentials::credential_store::CredentialStore;
-use crate::proxy::credentials::crls::Crls;
 use crate::proxy::credentials::stale_gate::StaleGate;
 use crate::proxy::error::ProxyError;
 use crate::proxy::plaintext_clients::PlaintextClients;
@@ -54,8 +53,6 @@ pub struct ProxyContext {
     pub(crate) inherited: Inherited,
     /// The keys of bearer tokens.
     pub(crate) bearer_keys: SharedKeys,
-    /// The revocation lists of the listeners and peers.
-    pub(crate) crls: Arc<Crls>,
     /// The counts for the reports to the managers.
     pub(crate) links: Arc<Links>,
     /// The tasks of dialed HTTP/2 connections, which still send data after their streams have ended.
@@ -80,16 +77,9 @@ impl ProxyContext {
             held_until: None,
             inherited,
             bearer_keys: SharedKeys::default(),
-            crls: Arc::default(),
             links: Arc::default(),
             h2_drivers: TaskTracker::new(),
         }
-    }
-
-    /// Makes listeners and peers check their peers against these revocation lists.
-    #[must_use]
-    pub fn with_crls(self, crls: Crls) -> ProxyContext {
-        ProxyContext { crls: Arc::new(crls), ..self }
     }
 
     /// Reports a peer that was accepted with an expired certificate (`allow_expired`).

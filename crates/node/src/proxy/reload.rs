@@ -7,7 +7,6 @@ use certus_runtime::boxed;
 use certus_runtime::clock::duration;
 
 use crate::proxy::credentials::credential_store::CredentialSpec;
-use crate::proxy::credentials::crls::Crls;
 use crate::proxy::credentials::matching::{Match, best_match};
 use crate::proxy::dialer::outbound::Outbound;
 use crate::proxy::error::ProxyError;
@@ -59,29 +58,24 @@ impl Proxy {
         listeners: Vec<ListenerSpec>,
         peers: Vec<PeerSpec>,
     ) -> Result<Reloaded, ProxyError> {
-        self.reload_with(listeners, peers, None, || 0).await
+        self.reload_with(listeners, peers, || 0).await
     }
 
     /// Reloads like [`reload`](Self::reload), and calls `switch_own` once nothing can fail any more. That
-    /// function replaces the node's own credentials, and returns how many connections it cuts. Without
-    /// `crls`, the revocation lists stay.
+    /// function replaces the node's own credentials, and returns how many connections it cuts.
     pub(crate) async fn reload_with(
         &mut self,
         listeners: Vec<ListenerSpec>,
         peers: Vec<PeerSpec>,
-        crls: Option<Crls>,
         switch_own: impl FnOnce() -> usize,
     ) -> Result<Reloaded, ProxyError> {
-        let former_crls = self.context.crls.clone();
-        self.context.crls = crls.map_or_else(|| former_crls.clone(), Arc::new);
-        let wanted_credentials = wanted_credentials(&listeners, &peers, &self.context.crls);
+        let wanted_credentials = wanted_credentials(&listeners, &peers);
         self.context.wallet.refresh_sources();
         // Everything that can fail comes first.
         let next = async { Ok((self.next_listeners(listeners).await?, self.next_peers(peers).await?)) };
         let ((next_listeners, new_listeners), (next_peers, new_peers)) = match next.await {
             Ok(next) => next,
             Err(error) => {
-                self.context.crls = former_crls;
                 // Ends what was started for the refused configuration.
                 self.context.wallet.retain(&self.wanted_credentials()).await;
                 return Err(error);
@@ -124,10 +118,8 @@ impl Proxy {
 
     /// Returns the specifications of the credentials in use.
     fn wanted_credentials(&self) -> Vec<CredentialSpec> {
-        let listeners =
-            currents(&self.listeners).map(|one| CredentialSpec::by_listener(&one.spec, &self.context.crls));
-        let peers =
-            currents(&self.peers).map(|one| CredentialSpec::by_peer(&one.dialer.spec, &self.context.crls));
+        let listeners = currents(&self.listeners).map(|one| CredentialSpec::by_listener(&one.spec));
+        let peers = currents(&self.peers).map(|one| CredentialSpec::by_peer(&one.dialer.spec));
         listeners.chain(peers).collect()
     }
 
@@ -138,20 +130,11 @@ impl Proxy {
         let mut next = Vec::new();
         let mut new = Vec::new();
         for spec in specs {
-            let compare = |known: &Inbound| {
-                let [old, new] =
-                    [&known.context, &self.context].map(|context| context.crls.listeners.get(&spec.name));
-                Match::of_listener(&known.spec, &spec).map(|found| found.changed_if(old != new))
-            };
+            let compare = |known: &Inbound| Match::of_listener(&known.spec, &spec);
             match best_match(currents(&self.listeners), &indices(&next), compare) {
                 Some((index, Match::Equal)) => {
                     // The node's own certificate may have changed, and must still suit this listener.
-                    credentials_for(
-                        &self.context,
-                        &spec.name,
-                        &CredentialSpec::by_listener(&spec, &self.context.crls),
-                    )
-                    .await?;
+                    credentials_for(&self.context, &spec.name, &CredentialSpec::by_listener(&spec)).await?;
                     next.push(Replacement { index, endpoint: None });
                 }
                 Some((index, _)) => {
@@ -171,20 +154,11 @@ impl Proxy {
         let mut next = Vec::new();
         let mut new = Vec::new();
         for spec in specs {
-            let compare = |known: &Outbound| {
-                let [old, new] =
-                    [&known.dialer.context, &self.context].map(|context| context.crls.peers.get(&spec.name));
-                Match::of_peer(&known.dialer.spec, &spec).map(|found| found.changed_if(old != new))
-            };
+            let compare = |known: &Outbound| Match::of_peer(&known.dialer.spec, &spec);
             match best_match(currents(&self.peers), &indices(&next), compare) {
                 Some((index, Match::Equal)) => {
                     // The node's own certificate may have changed, and must still suit this peer.
-                    credentials_for(
-                        &self.context,
-                        &spec.name,
-                        &CredentialSpec::by_peer(&spec, &self.context.crls),
-                    )
-                    .await?;
+                    credentials_for(&self.context, &spec.name, &CredentialSpec::by_peer(&spec)).await?;
                     next.push(Replacement { index, endpoint: None });
                 }
                 Some((index, _)) => {

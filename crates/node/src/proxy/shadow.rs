@@ -8,7 +8,7 @@ use certus_tls::{Client, ConnectionInfo, Credentials, Server};
 use tokio::task::spawn_blocking;
 
 use crate::proxy::credentials::credential_store::{CredentialSpec, CredentialStore, IssuedContext};
-use crate::proxy::credentials::crls::{Crls, ListHistory};
+use crate::proxy::credentials::crls::ListHistory;
 use crate::proxy::credentials::matching::{Match, best_match};
 use crate::proxy::dialer::dial::Dialer;
 use crate::proxy::dialer::outbound::Outbound;
@@ -69,13 +69,12 @@ impl LiveEndpoints {
         own: Credentials,
         listeners: &[ListenerSpec],
         peers: &[PeerSpec],
-        crls: &Crls,
     ) -> Result<Shadow, ProxyError> {
         let store =
             CredentialStore::new(own).with_issued(self.issued.clone()).with_history(self.history.detached());
         // Also stops the sources if this future is dropped.
         let sources = store.stops_with();
-        let comparison = self.compare(&store, listeners, peers, crls).await;
+        let comparison = self.compare(&store, listeners, peers).await;
         drop(sources);
         // Verifies a signature or two for each of up to ten thousand peers.
         let checked = spawn_blocking(move || comparison.map(Comparison::check)).await;
@@ -87,13 +86,11 @@ impl LiveEndpoints {
         store: &CredentialStore,
         listeners: &[ListenerSpec],
         peers: &[PeerSpec],
-        crls: &Crls,
     ) -> Result<Comparison, ProxyError> {
         let mut comparison = Comparison::default();
         let mut used = Vec::new();
         for spec in listeners {
-            let wanted_spec =
-                CredentialSpec::by(&spec.tls, spec.plaintext).with_crl(crls.listeners.get(&spec.name));
+            let wanted_spec = CredentialSpec::by(&spec.tls, spec.plaintext);
             let credentials = credentials(store, &spec.name, &wanted_spec).await?;
             let compare = |known: &Inbound| Match::of_listener(&known.spec, spec);
             let Some((index, _)) = best_match(currents(&self.listeners), &used, compare) else { continue };
@@ -106,7 +103,7 @@ impl LiveEndpoints {
         comparison.listeners.extend(removed(&self.listeners, &used).map(|endpoint| (endpoint, None)));
         used.clear();
         for spec in peers {
-            let credentials = credentials(store, &spec.name, &CredentialSpec::by_peer(spec, crls)).await?;
+            let credentials = credentials(store, &spec.name, &CredentialSpec::by_peer(spec)).await?;
             let compare = |known: &Outbound| Match::of_peer(&known.dialer.spec, spec);
             let Some((index, _)) = best_match(currents(&self.peers), &used, compare) else { continue };
             used.push(index);

@@ -15,7 +15,6 @@ use tokio_util::task::TaskTracker;
 use crate::proxy::accept::{AcceptLoop, ConnectionHandler};
 use crate::proxy::context::{Current, ProxyContext};
 use crate::proxy::credentials::credential_store::CredentialSpec;
-use crate::proxy::credentials::crls::Crls;
 use crate::proxy::dialer::dial::Dialer;
 use crate::proxy::dialer::outbound::Outbound;
 use crate::proxy::error::ProxyError;
@@ -74,8 +73,7 @@ pub(crate) async fn bind_peer(context: &ProxyContext, spec: PeerSpec) -> Result<
 
 pub(crate) async fn new_inbound(context: &ProxyContext, spec: ListenerSpec) -> Result<Inbound, ProxyError> {
     validate::check_listener(&spec)?;
-    let credentials =
-        credentials_for(context, &spec.name, &CredentialSpec::by_listener(&spec, &context.crls)).await?;
+    let credentials = credentials_for(context, &spec.name, &CredentialSpec::by_listener(&spec)).await?;
     if let Some(warning) =
         credentials.current().bundle().cluster().and_then(|own| spec.other_cluster_warning(own))
     {
@@ -91,8 +89,7 @@ pub(crate) async fn new_inbound(context: &ProxyContext, spec: ListenerSpec) -> R
 
 pub(crate) async fn new_outbound(context: &ProxyContext, spec: PeerSpec) -> Result<Outbound, ProxyError> {
     validate::check_peer(&spec)?;
-    let credentials =
-        credentials_for(context, &spec.name, &CredentialSpec::by_peer(&spec, &context.crls)).await?;
+    let credentials = credentials_for(context, &spec.name, &CredentialSpec::by_peer(&spec)).await?;
     Ok(Outbound::new(Dialer::new(spec, credentials, context.clone())))
 }
 
@@ -106,13 +103,9 @@ pub(crate) async fn credentials_for(
 }
 
 /// Returns the specifications of the credentials that these listeners and peers use.
-pub(crate) fn wanted_credentials(
-    listeners: &[ListenerSpec],
-    peers: &[PeerSpec],
-    crls: &Crls,
-) -> Vec<CredentialSpec> {
-    let listeners = listeners.iter().map(|spec| CredentialSpec::by_listener(spec, crls));
-    listeners.chain(peers.iter().map(|spec| CredentialSpec::by_peer(spec, crls))).collect()
+pub(crate) fn wanted_credentials(listeners: &[ListenerSpec], peers: &[PeerSpec]) -> Vec<CredentialSpec> {
+    let listeners = listeners.iter().map(CredentialSpec::by_listener);
+    listeners.chain(peers.iter().map(CredentialSpec::by_peer)).collect()
 }
 
 impl Proxy {
@@ -131,7 +124,7 @@ impl Proxy {
         // Another proxy may have a clone of this context.
         let context = ProxyContext { h2_drivers: TaskTracker::new(), ..context };
         let shutdown = ShutdownSignal::new(idle_close::IDLE_TIME);
-        let wanted_credentials = wanted_credentials(&listeners, &peers, &context.crls);
+        let wanted_credentials = wanted_credentials(&listeners, &peers);
         let mut bound_listeners = Vec::new();
         let mut bound_peers = Vec::new();
         for spec in listeners {

@@ -156,7 +156,6 @@ async fn connect(root: &Path, now: bool) -> io::Result<Option<UnixStream>> {
     match response.status() {
         StatusCode::SWITCHING_PROTOCOLS => {}
         StatusCode::CONFLICT => return Ok(None),
-        // An older version, without this route.
         status => return Err(io::Error::other(status.to_string())),
     }
     let upgraded = hyper::upgrade::on(response).await.map_err(io::Error::other)?;

@@ -3,7 +3,9 @@
 
 use std::path::Path;
 
-use certus_node::{AUDIT_FILES, AgentKey, AgentOptions, AuditKind, Node, PeerId, Side, TlsSpec, Transport};
+use certus_node::{
+    AUDIT_FILES, AgentKey, AuditKind, NodeBuilder, PeerId, Settings, Side, TlsSpec, Transport,
+};
 use certus_pki::error_code;
 use serde_json::Value;
 
@@ -66,17 +68,17 @@ async fn a_cut_is_one_event_at_each_end() {
 async fn i6_a_node_keeps_its_events_as_few_lines() {
     const STRANGERS: u64 = 20;
     let (dir, stranger) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let mut options = AgentOptions::new(dir.path());
+    let mut options = Settings::default();
     let allowed = format!("agent:{}", AgentKey::generate().unwrap().id());
     let mut spec = listener(Transport::Tcp, tcp(echo().await), &[&allowed]);
     spec.tls = TlsSpec::mesh();
     options.listeners = vec![spec];
-    let node = Node::start_agent(options).await.unwrap();
+    let node = NodeBuilder::agent(dir.path()).settings(options).start().await.unwrap();
     let mut peer = to(&Authority::new("none"), Transport::Tcp, "worker/none", node.bound("web").unwrap());
     (peer.id, peer.tls) = (PeerId::Agent(node.agent_id()), TlsSpec::mesh());
-    let mut options = AgentOptions::new(stranger.path());
+    let mut options = Settings::default();
     options.peers = vec![peer];
-    let caller = Node::start_agent(options).await.unwrap();
+    let caller = NodeBuilder::agent(stranger.path()).settings(options).start().await.unwrap();
     is_refused("the first", caller.bound("web").unwrap()).await;
     crate::support::until("the first is written at once", || written(dir.path()).len() == 1).await;
     for _ in 1..STRANGERS {

@@ -101,7 +101,7 @@ pub(crate) fn put(path: &Path, text: &str) {
 }
 
 async fn start(source: FileSource, time: &Time) -> Watch {
-    Source::from(source).start(time.clock()).await.ok().unwrap()
+    Source::from(source).start(Default::default(), time.clock()).await.ok().unwrap()
 }
 
 fn serves(material: &Material, leaf: &Leaf) -> bool {

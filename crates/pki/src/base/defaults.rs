@@ -4,8 +4,6 @@
 
 use crate::base::time::Lifetime;
 
-pub use crate::compat::defaults::*;
-
 /// A planned rotation replaces a root before it expires.
 pub const ROOT_LIFETIME: Lifetime = Lifetime::from_days(3650);
 /// With less left, an operator is warned that the root must be replaced: two lifetimes of an issuer. With less than

@@ -5,8 +5,6 @@
 
 use crate::base::error_code::ErrorCode;
 
-pub use crate::compat::diagnostic::*;
-
 /// The labels of a comparison. They are part of the protocol and of the JSON output.
 const EXPECTED: &str = "expected";
 const ACTUAL: &str = "came";

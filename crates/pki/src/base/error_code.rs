@@ -7,8 +7,6 @@
 
 use std::fmt;
 
-pub use crate::compat::error_code::*;
-
 /// A stable error code, written `CT-1101`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ErrorCode(u16);

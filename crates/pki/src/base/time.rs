@@ -11,8 +11,6 @@ use der::asn1::AnyRef;
 use der::{Decode, Encode, Tag, Tagged};
 use x509_cert::time::Time;
 
-pub use crate::compat::time::*;
-
 /// Seconds since 1970-01-01T00:00:00Z.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnixTime(i64);

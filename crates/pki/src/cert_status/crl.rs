@@ -28,8 +28,6 @@ use crate::x509::cert::Certificate;
 use crate::x509::revocation::Reason;
 use crate::x509::serial::Serial;
 
-pub use crate::compat::crl::*;
-
 /// The size limit of a CRL. A CRL with a million entries and their reasons is smaller.
 pub const CRL_BYTES_MAX: usize = 64 << 20;
 

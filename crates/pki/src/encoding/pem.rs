@@ -10,7 +10,6 @@ mod scan;
 pub(crate) use base64_body::{Flaw, bare};
 pub use error::{BLOCKS_MAX, PemError, TEXT_BYTES_MAX};
 
-pub use crate::compat::pem::*;
 pub(crate) use scan::{Found, scan};
 
 /// The label of a certificate.

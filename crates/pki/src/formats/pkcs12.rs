@@ -18,8 +18,6 @@ use crate::base::hash::Sha256;
 use crate::key::{KeyError, Passphrase, PrivateKey, Signer};
 use crate::x509::cert::{Certificate, CertificateError};
 
-pub use crate::compat::pkcs12::*;
-
 /// The largest container that is read. One with a key and its chain is smaller.
 pub const PKCS12_BYTES_MAX: usize = 4 << 20;
 

@@ -57,26 +57,10 @@ impl LeafPlan {
         Ok(list)
     }
 
-    /// Checks that `certificate` has exactly the planned content: names, key, validity, and every byte of the
-    /// extensions. The issuer's name and the signature are not checked.
-    pub fn check(&self, certificate: &Certificate) -> Result<(), PlanMismatch> {
-        self.check_published(None, certificate)
-    }
-
-    /// Checks like [`LeafPlan::check`], for an issuer that is published at `url` (see
-    /// [`Issuer::published_at`]).
-    ///
-    /// [`Issuer::published_at`]: super::Issuer::published_at
-    pub fn check_published(
-        &self,
-        url: Option<&PublicUrl>,
-        certificate: &Certificate,
-    ) -> Result<(), PlanMismatch> {
-        self.check_as(NodeSubject::Id, url, certificate)
-    }
-
-    /// Checks like [`LeafPlan::check_published`], for a subject of this form.
-    pub fn check_as(
+    /// Checks that `certificate` has exactly the planned content: a subject of this form, names, key, validity, and every
+    /// byte of the extensions. `url` is where its issuer is [published](super::Issuer::published_at). The issuer's name
+    /// and the signature are not checked.
+    pub fn check(
         &self,
         form: NodeSubject,
         url: Option<&PublicUrl>,
@@ -135,17 +119,7 @@ impl LeafPlan {
     /// Neither the issuer nor the signature is checked.
     ///
     /// [`Issuer::sign_leaf`]: super::Issuer::sign_leaf
-    pub fn recognise(&self, certificate: &[u8]) -> Option<IssuerPart> {
-        self.recognise_published(None, certificate)
-    }
-
-    /// Recognises a certificate like [`LeafPlan::recognise`], for an issuer that is published at `url`.
-    pub fn recognise_published(&self, url: Option<&PublicUrl>, certificate: &[u8]) -> Option<IssuerPart> {
-        self.recognise_as(NodeSubject::Id, url, certificate)
-    }
-
-    /// Recognises a certificate like [`LeafPlan::recognise_published`], for a subject of this form.
-    pub fn recognise_as(
+    pub fn recognise(
         &self,
         form: NodeSubject,
         url: Option<&PublicUrl>,

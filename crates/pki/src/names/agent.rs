@@ -10,8 +10,6 @@ use crate::base::error_code;
 use crate::base::hash::{hex, unhex};
 use crate::names::name::shown;
 
-pub use crate::compat::agent::*;
-
 /// The id of an agent: its static X25519 public key (RFC 7748), written as 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AgentId([u8; AgentId::BYTES]);

@@ -12,8 +12,6 @@ use crate::base::diagnostic::{Diagnostic, Explain};
 use crate::base::error_code;
 use crate::names::name::{NameError, shown};
 
-pub use crate::compat::alt_name::*;
-
 /// A subject alternative name.
 ///
 /// It is read from text with its kind: `dns:web.example.com`, `ip:10.0.0.7`, `email:ann@example.com`,

@@ -7,8 +7,6 @@ use std::str::FromStr;
 
 use crate::base::escape::shorten;
 
-pub use crate::compat::name::*;
-
 /// The name of a cluster, which is also its SPIFFE trust domain.
 ///
 /// 1 to 50 characters of `a-z 0-9 . - _`. The first and the last are letters or digits.

@@ -18,7 +18,6 @@ mod text;
 
 pub use error::SubjectError;
 
-pub use crate::compat::subject::*;
 use error::{ATTRIBUTES_MAX, BYTES_MAX, malformed};
 pub(crate) use text::value_of;
 

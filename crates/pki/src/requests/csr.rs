@@ -18,8 +18,6 @@ use crate::issue::IssueError;
 use crate::issue::encode::{common_name, sign_der};
 use crate::key::{KeyError, PublicKey, Signer, SigningError};
 
-pub use crate::compat::csr::*;
-
 /// The largest request that is read. Those of nodes are smaller.
 pub const REQUEST_BYTES_MAX: usize = 16 << 10;
 

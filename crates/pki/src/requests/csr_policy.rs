@@ -32,8 +32,6 @@ use crate::x509::cert::usage_of;
 use crate::x509::name_constraints::Subtree;
 use crate::x509::profile::Usage;
 
-pub use crate::compat::csr_policy::*;
-
 /// A certificate request with a valid signature, and its claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {

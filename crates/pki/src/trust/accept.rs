@@ -19,8 +19,6 @@ use allow::Outcome;
 pub use allow::{Allow, AllowError, Verdict};
 pub use key_policy::{KeyKindError, KeyPolicy};
 
-pub use crate::compat::accept::*;
-
 /// The policy that selects which verified peers are accepted.
 ///
 /// ```

@@ -245,16 +245,6 @@ impl Bundle {
         self.revoked.get(cert)
     }
 
-    /// Adds the distrusted issuers of `former` that this bundle does not know. After a restore from a backup,
-    /// only the nodes know the issuers that were distrusted since. [`Bundle::succeeding`] keeps more.
-    pub fn remember_distrusted(&mut self, former: &Bundle) {
-        let is_listed =
-            |issuer: &&IssuerRef| self.issuers.contains(issuer) || self.distrusted.contains(issuer);
-        let forgotten: Vec<IssuerRef> =
-            former.distrusted.iter().filter(|issuer| !is_listed(issuer)).copied().collect();
-        self.distrusted.extend(forgotten);
-    }
-
     /// Applies a delta. A delta whose epoch is not newer changes nothing (I5).
     pub fn apply(&mut self, delta: &Delta) {
         if delta.epoch <= self.epoch {

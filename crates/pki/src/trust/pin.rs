@@ -202,7 +202,7 @@ mod tests {
             sans: Vec::new(),
             validity,
         };
-        let leaf = root.sign_leaf(&plan, Serial::from_random([2; 16]), &key).unwrap();
+        let leaf = root.sign_leaf(crate::NodeSubject::Id, &plan, Serial::from_random([2; 16]), &key).unwrap();
         let pin = JoinToken::new([7; 16], &root.key_hash()).pin();
         let genuine = root.certificate().der.clone();
         let refused = verify_manager(&[leaf.clone(), genuine.clone()], pin, now);

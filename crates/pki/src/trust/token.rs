@@ -7,8 +7,6 @@ use zeroize::{Zeroize, ZeroizeOnDrop};
 
 use crate::base::hash::{Sha256, hex, unhex};
 
-pub use crate::compat::token::*;
-
 /// A join token admits nodes of one role to a cluster: 16 bytes of secret and 16 bytes of the root's
 /// public-key hash, written as 64 hexadecimal digits.
 ///

@@ -27,8 +27,6 @@ use crate::names::subject::Subject;
 use crate::x509::profile::Usage;
 use crate::x509::serial::Serial;
 
-pub use crate::compat::cert::*;
-
 /// The largest certificate that is read. One with a hundred names is smaller.
 pub const CERTIFICATE_BYTES_MAX: usize = 64 << 10;
 

@@ -8,8 +8,6 @@ use crate::base::hash::Sha256;
 use crate::base::time::UnixTime;
 use crate::x509::serial::Serial;
 
-pub use crate::compat::revocation::*;
-
 /// The globally unique id of a certificate: its issuer's public key and its serial number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CertId {

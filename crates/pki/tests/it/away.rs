@@ -40,25 +40,6 @@ fn i13_unknown_issuers_are_accepted_only_on_request_and_only_below_the_root() {
     assert!(matches!(revoked, Err(Rejection::Revoked { .. })));
 }
 
-/// A cluster that was restored from a backup does not know the issuers that were distrusted since. Its nodes
-/// do.
-#[test]
-fn i10_distrusted_issuers_are_kept_if_a_new_bundle_does_not_know_them() {
-    let prod = World::new("prod");
-    let late = World::under(prod.root.clone());
-    let mut known = bundle(&[&prod.root], &[&prod.issuer, &late.issuer], []);
-    let epoch = certus_pki::Epoch { generation: 0, revision: known.epoch().revision + 1 };
-    let changes = vec![certus_pki::Change::IssuerRemoved(key_hash(&late.issuer))];
-    known.apply(&certus_pki::Delta { epoch, changes });
-    let mut restored = bundle(&[&prod.root], &[&prod.issuer], []);
-    restored.remember_distrusted(&known);
-    assert!(restored.has_distrusted(&key_hash(&late.issuer)) && restored.has_issuer(&key_hash(&prod.issuer)));
-    // The cluster's own entry for an issuer takes precedence.
-    let mut named = bundle(&[&prod.root], &[&prod.issuer, &late.issuer], []);
-    named.remember_distrusted(&known);
-    assert!(!named.has_distrusted(&key_hash(&late.issuer)));
-}
-
 #[test]
 fn i10_a_restore_adds_to_what_a_node_knows() {
     use certus_pki::Change;

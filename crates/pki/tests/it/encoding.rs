@@ -100,7 +100,7 @@ fn cluster_certificates(cases: &mut Cases, inputs: Inputs) {
         for sans in [Vec::new(), sans.clone()] {
             let identity = format!("spiffe://prod/{role}/n1").parse().unwrap();
             let plan = LeafPlan { identity, public_key: public_key.clone(), sans, validity };
-            cases.add("node", &root.sign_leaf(&plan, serial, &signer).unwrap());
+            cases.add("node", &root.sign_leaf(certus_pki::NodeSubject::Id, &plan, serial, &signer).unwrap());
         }
     }
 }

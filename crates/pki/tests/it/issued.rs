@@ -38,7 +38,7 @@ impl OwnCas {
             sans: ["web.internal", "10.0.0.7", "2001:db8::1"].map(|san| san.parse().unwrap()).to_vec(),
             validity: Validity { not_after, ..Validity::starting(NOW, Lifetime::from_days(1)) },
         };
-        self.issuer.sign_leaf(&plan, serial(0xc3), &self.key).unwrap()
+        self.issuer.sign_leaf(certus_pki::NodeSubject::Id, &plan, serial(0xc3), &self.key).unwrap()
     }
 
     fn trust(&self) -> Bundle {
@@ -320,27 +320,28 @@ fn an_issuer_rejects_plans_beyond_its_limits() {
         validity: Validity { not_before: NOW, not_after },
     };
     let end = cas.issuer.certificate().not_after;
-    assert!(cas.issuer.sign_leaf(&plan(end), serial(1), &cas.key).is_ok());
+    assert!(cas.issuer.sign_leaf(certus_pki::NodeSubject::Id, &plan(end), serial(1), &cas.key).is_ok());
     let asked = end.plus(Lifetime::from_secs(1));
-    let refused = cas.issuer.sign_leaf(&plan(asked), serial(1), &cas.key).unwrap_err();
+    let refused =
+        cas.issuer.sign_leaf(certus_pki::NodeSubject::Id, &plan(asked), serial(1), &cas.key).unwrap_err();
     assert_eq!(refused, IssueError::IssuerTooShort { issuer: end, asked });
     assert_eq!(refused.explain().code.number(), 2205);
 
-    let refused = cas.issuer.sign_leaf(&plan(end), serial(1), &key).unwrap_err();
+    let refused = cas.issuer.sign_leaf(certus_pki::NodeSubject::Id, &plan(end), serial(1), &key).unwrap_err();
     let (expected, came) = (cas.issuer.key_hash(), key.public_key().hash());
     assert_eq!(refused, IssueError::WrongKey { expected, came });
 
     let sans = (0..101).map(|n| format!("n{n}.internal").parse().unwrap()).collect();
     let many = LeafPlan { sans, ..plan(end) };
-    let refused = cas.issuer.sign_leaf(&many, serial(1), &cas.key).unwrap_err();
+    let refused = cas.issuer.sign_leaf(certus_pki::NodeSubject::Id, &many, serial(1), &cas.key).unwrap_err();
     assert_eq!(refused, IssueError::TooManyNames { came: 101 });
 
     let before = UnixTime::from_secs(-1);
     let early = LeafPlan { validity: Validity { not_before: before, not_after: end }, ..plan(end) };
-    let refused = cas.issuer.sign_leaf(&early, serial(1), &cas.key).unwrap_err();
+    let refused = cas.issuer.sign_leaf(certus_pki::NodeSubject::Id, &early, serial(1), &cas.key).unwrap_err();
     assert_eq!(refused, IssueError::Time { at: before });
 
-    let leaf = cas.issuer.sign_leaf(&plan(end), serial(1), &cas.key).unwrap();
+    let leaf = cas.issuer.sign_leaf(certus_pki::NodeSubject::Id, &plan(end), serial(1), &cas.key).unwrap();
     assert_eq!(Issuer::from_der(&leaf), Err(IssueError::NotACa));
     assert_eq!(Issuer::from_der(&leaf).unwrap_err().explain().facts.len(), 2);
 }

@@ -222,7 +222,8 @@ fn extended_key_usage_is_enforced() {
 fn a_client_certificate_is_rejected_for_servers() {
     let (root, key) = root_of_ours();
     let plan = plan("spiffe://prod/client/ann");
-    let leaf = root.sign_leaf(&plan, Serial::from_random([9; 16]), &key).unwrap();
+    let leaf =
+        root.sign_leaf(certus_pki::NodeSubject::Id, &plan, Serial::from_random([9; 16]), &key).unwrap();
     let trust = trust_in(&root);
     assert!(verify_peer(&[&leaf], &trust, NOW, Purpose::Client).is_ok());
     let rejection = refused(verify_peer(&[&leaf], &trust, NOW, Purpose::Server));
@@ -240,7 +241,8 @@ fn peers_need_a_leaf_with_digital_signature() {
 
     // A leaf for key agreement only.
     let (root, key) = root_of_ours();
-    let leaf = root.sign_leaf(&plan(WEB), Serial::from_random([9; 16]), &key).unwrap();
+    let leaf =
+        root.sign_leaf(certus_pki::NodeSubject::Id, &plan(WEB), Serial::from_random([9; 16]), &key).unwrap();
     let leaf = resigned(&leaf, &key, &[4, 4, 3, 2, 7, 0x80], &[4, 4, 3, 2, 3, 0x08]);
     let rejection = refused(verify_peer(&[&leaf], &trust_in(&root), NOW, Purpose::Server));
     assert_eq!(rejection, Rejection::NotALeaf { is_ca: false });
@@ -300,7 +302,8 @@ fn violations_of_path_validation_are_reported() {
     let too_deep = refused(verify_peer(&deep.leaf(&web()).chain_der, &trust, NOW, Purpose::Server));
     // The critical key usage becomes an unknown extension.
     let (root, key) = root_of_ours();
-    let unknown = root.sign_leaf(&plan(WEB), Serial::from_random([9; 16]), &key).unwrap();
+    let unknown =
+        root.sign_leaf(certus_pki::NodeSubject::Id, &plan(WEB), Serial::from_random([9; 16]), &key).unwrap();
     let unknown = resigned(&unknown, &key, &[6, 3, 0x55, 0x1d, 15], &[6, 3, 0x55, 0x1d, 127]);
     let unknown = refused(verify_peer(&[&unknown], &trust_in(&root), NOW, Purpose::Server));
     // A leaf that signs like a CA.

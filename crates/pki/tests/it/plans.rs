@@ -33,7 +33,9 @@ impl Bench {
     }
 
     fn sign(&self, plan: &LeafPlan) -> Vec<u8> {
-        self.root.sign_leaf(plan, Serial::from_random([2; 16]), &self.key).unwrap()
+        self.root
+            .sign_leaf(certus_pki::NodeSubject::Id, plan, Serial::from_random([2; 16]), &self.key)
+            .unwrap()
     }
 
     /// Returns the result for a certificate of a plan with one change.
@@ -44,9 +46,14 @@ impl Bench {
     }
 
     fn read(&self, der: &[u8]) -> Result<(), PlanMismatch> {
-        let checked = self.plan.check(&Certificate::from_der(der).unwrap());
+        let checked =
+            self.plan.check(certus_pki::NodeSubject::Id, None, &Certificate::from_der(der).unwrap());
         // The fast path recognises exactly what the full check accepts.
-        assert_eq!(self.plan.recognise(der).is_some(), checked.is_ok(), "{checked:?}");
+        assert_eq!(
+            self.plan.recognise(certus_pki::NodeSubject::Id, None, der).is_some(),
+            checked.is_ok(),
+            "{checked:?}"
+        );
         checked
     }
 }
@@ -72,8 +79,12 @@ fn certificates_match_their_plan_for_every_role_and_key_type() {
             plan.public_key = PrivateKey::generate(key_type).ok().unwrap().public_key().clone();
             let der = bench.sign(&plan);
             let certificate = Certificate::from_der(&der).unwrap();
-            assert_eq!(plan.check(&certificate), Ok(()), "{role} {key_type}");
-            let part = plan.recognise(&der).unwrap();
+            assert_eq!(
+                plan.check(certus_pki::NodeSubject::Id, None, &certificate),
+                Ok(()),
+                "{role} {key_type}"
+            );
+            let part = plan.recognise(certus_pki::NodeSubject::Id, None, &der).unwrap();
             assert_eq!(part.serial, certificate.serial);
             assert_eq!(part.issuer_der, certificate.issuer_der);
             assert_eq!(Some(part.key_id), certificate.authority_key_id);
@@ -86,15 +97,17 @@ fn a_leaf_names_the_address_at_which_its_issuer_is_published() {
     let bench = Bench::new();
     let url: PublicUrl = "http://ca.internal".parse().unwrap();
     let root = bench.root.clone().published_at(Some(url.clone()));
-    let der = root.sign_leaf(&bench.plan, Serial::from_random([2; 16]), &bench.key).unwrap();
+    let der = root
+        .sign_leaf(certus_pki::NodeSubject::Id, &bench.plan, Serial::from_random([2; 16]), &bench.key)
+        .unwrap();
     let certificate = Certificate::from_der(&der).unwrap();
     assert_eq!(PublicUrl::of(&certificate).as_ref(), Some(&url));
-    assert_eq!(bench.plan.check_published(Some(&url), &certificate), Ok(()));
-    assert!(bench.plan.recognise_published(Some(&url), &der).is_some());
+    assert_eq!(bench.plan.check(certus_pki::NodeSubject::Id, Some(&url), &certificate), Ok(()));
+    assert!(bench.plan.recognise(certus_pki::NodeSubject::Id, Some(&url), &der).is_some());
     let other = "http://other.internal".parse().unwrap();
     for wrong in [None, Some(&other)] {
-        differs("extensions", bench.plan.check_published(wrong, &certificate));
-        assert!(bench.plan.recognise_published(wrong, &der).is_none());
+        differs("extensions", bench.plan.check(certus_pki::NodeSubject::Id, wrong, &certificate));
+        assert!(bench.plan.recognise(certus_pki::NodeSubject::Id, wrong, &der).is_none());
     }
 }
 
@@ -109,13 +122,16 @@ fn a_leaf_has_the_usual_encoding() {
         let plan = LeafPlan { validity, ..bench.plan.clone() };
         // Numbers with and without a sign bit, and shorter ones.
         for serial in [[0xff; 16], [0x7f; 16], [0; 16], [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x80, 1]] {
-            let der = root.sign_leaf(&plan, Serial::from_random(serial), &key).unwrap();
+            let der = root
+                .sign_leaf(certus_pki::NodeSubject::Id, &plan, Serial::from_random(serial), &key)
+                .unwrap();
             let read = x509_cert::Certificate::from_der(&der).unwrap();
             assert_eq!(read.to_der().unwrap(), der);
-            assert!(plan.recognise(&der).is_some());
+            assert!(plan.recognise(certus_pki::NodeSubject::Id, None, &der).is_some());
             assert!(Certificate::from_der(&der).unwrap().verify_signed_by(root.certificate()));
         }
-        let der = root.sign_leaf(&plan, Serial::from_random([1; 16]), &key).unwrap();
+        let der =
+            root.sign_leaf(certus_pki::NodeSubject::Id, &plan, Serial::from_random([1; 16]), &key).unwrap();
         x509_cert::Certificate::from_der(&der).unwrap().tbs_certificate().validity().not_after
     };
     // RFC 5280 4.1.2.5: the last second of 2049, and the next one.
@@ -186,5 +202,5 @@ fn a_ca_and_another_identity_do_not_match_a_plan() {
     });
     let certificate = Certificate::from_der(&leaf.der).unwrap();
     let plan = LeafPlan { public_key: certificate.public_key.clone(), ..bench.plan.clone() };
-    differs("extensions", plan.check(&certificate));
+    differs("extensions", plan.check(certus_pki::NodeSubject::Id, None, &certificate));
 }

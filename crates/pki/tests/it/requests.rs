@@ -22,9 +22,9 @@ fn only_the_key_of_a_request_is_used() {
     let root = Issuer::self_signed(&root, Serial::from_random([1; 16]), &key).unwrap();
     let identity = "spiffe://prod/worker/web-1".parse().unwrap();
     let plan = LeafPlan { identity, public_key: asked.public_key, sans: Vec::new(), validity };
-    let der = root.sign_leaf(&plan, Serial::from_random([2; 16]), &key).unwrap();
+    let der = root.sign_leaf(certus_pki::NodeSubject::Id, &plan, Serial::from_random([2; 16]), &key).unwrap();
     let certificate = Certificate::from_der(&der).unwrap();
-    assert_eq!(plan.check(&certificate), Ok(()));
+    assert_eq!(plan.check(certus_pki::NodeSubject::Id, None, &certificate), Ok(()));
     assert_eq!(certificate.uris, ["spiffe://prod/worker/web-1"]);
     assert!(certificate.sans.is_empty() && !certificate.is_ca);
     assert!(!der.windows(4).any(|window| window == b"evil"));

@@ -148,7 +148,9 @@ fn constraints_on_directory_names_and_uris_are_enforced() {
 fn a_negative_serial_is_accepted_only_from_other_cas() {
     let (root, key) = crate::peers::root_of_ours();
     let serial = Serial::from_random([0x21; 16]);
-    let leaf = root.sign_leaf(&crate::peers::plan(crate::world::WEB), serial, &key).unwrap();
+    let leaf = root
+        .sign_leaf(certus_pki::NodeSubject::Id, &crate::peers::plan(crate::world::WEB), serial, &key)
+        .unwrap();
     let negative = [&[2, 16, 0xa1], &[0x21; 15][..]].concat();
     let leaf = resigned(&leaf, &key, &[&[2, 16], &[0x21; 16][..]].concat(), &negative);
     let roots = [&root.certificate().der[..]];
@@ -236,7 +238,8 @@ fn certificates_of_a_cluster_pass_the_strict_rules() {
     let (plan, serial) = (crate::peers::plan(crate::world::WEB), Serial::from_random([0x21; 16]));
     let client = crate::peers::plan("spiffe://prod/client/ann");
     let responder = root.sign_ocsp_responder(&plan.public_key, plan.validity, serial, &key).unwrap();
-    let leaves = [plan, client].map(|plan| root.sign_leaf(&plan, serial, &key).unwrap());
+    let leaves =
+        [plan, client].map(|plan| root.sign_leaf(certus_pki::NodeSubject::Id, &plan, serial, &key).unwrap());
     for der in leaves.iter().chain([&responder, &root.certificate().der]) {
         certus_pki::verify_public_chain(der, &ChainQuery::at(NOW, &roots)).unwrap();
     }

@@ -135,7 +135,7 @@ impl Kind {
     fn newest(self) -> u64 {
         match self {
             Kind::Log => LOG_FORMAT,
-            Kind::State => STATE_FORMAT_WITH_BLOCKS,
+            Kind::State => certus_ca::NEWEST_STORE_FORMAT,
         }
     }
 }
@@ -147,8 +147,8 @@ pub(super) fn raise_format(
     key: &[u8],
     value: &[u8],
 ) -> Result<(), redb::Error> {
-    if certus_ca::begins_withdrawals(table, key, value) {
-        txn.open_table(FORMAT)?.insert(Kind::State.name(), STATE_FORMAT_WITH_BLOCKS)?;
+    if let Some(format) = certus_ca::store_format(table, key, value) {
+        txn.open_table(FORMAT)?.insert(Kind::State.name(), format)?;
     }
     Ok(())
 }
@@ -295,9 +295,8 @@ pub(super) const STATE_FILE: &str = "state.redb";
 /// and recoveries.
 pub(super) const LOG_FORMAT: u64 = 2;
 /// The format that `state.redb` gets when it is opened; `ca::format` numbers the rows. 2: the table of managers.
+/// Features raise it: see [`certus_ca::store_format`].
 pub(super) const STATE_FORMAT: u64 = 2;
-/// Its format once the cluster uses the feature `withdrawals`. An older version would ignore the blocks.
-pub(super) const STATE_FORMAT_WITH_BLOCKS: u64 = 3;
 
 /// Normally only the end of the log is read, soon after it was written.
 const LOG_CACHE_BYTES: usize = 2 << 20;

@@ -208,7 +208,8 @@ impl Applying {
     fn write(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
         let mut recent = self.view.recent().write();
         recent.bytes += key.len() + value.map_or(0, <[u8]>::len);
-        recent.raises_format |= value.is_some_and(|value| certus_ca::begins_withdrawals(table, key, value));
+        recent.raises_format |=
+            value.is_some_and(|value| certus_ca::store_format(table, key, value).is_some());
         recent.tables[table as usize].entry(key.to_vec()).or_default().set(self.view.version, value);
     }
 }

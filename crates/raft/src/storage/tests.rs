@@ -114,7 +114,7 @@ fn a_newer_format_and_a_foreign_file_are_refused() {
     let state = directory.join(STATE_FILE);
     set_format(&state, "state", STATE_FORMAT + 7);
     let message = Storage::in_directory(&directory).unwrap_err().to_string();
-    assert!(message.ends_with("has format 9, this version knows formats up to 3"), "{message}");
+    assert!(message.ends_with("has format 9, this version knows formats up to 4"), "{message}");
 
     fs::remove_file(&state).unwrap();
     fs::copy(directory.join(LOG_FILE), &state).unwrap();
@@ -156,10 +156,12 @@ fn a_newer_format_of_either_file_is_refused_without_changes() {
 }
 
 #[test]
-fn a_state_with_blocks_has_a_format_that_older_versions_refuse() {
-    for (row, format) in
-        [(&b"\x1f\x01\0\0\0\x01\0\0\0\x06resume"[..], 2), (b"\x1f\x02\0\0\0\x01\0\0\0\x0bwithdrawals", 3)]
-    {
+fn a_state_has_a_format_that_versions_without_its_features_refuse() {
+    for (row, features, format) in [
+        (&b"\x1f\x01\0\0\0\x01\0\0\0\x06resume"[..], 1, 2),
+        (b"\x1f\x02\0\0\0\x01\0\0\0\x0bwithdrawals", 1, 3),
+        (b"\x1f\x03\0\0\0\x02\0\0\0\x0bwithdrawals\0\0\0\x0dsafe-defaults", 2, 4),
+    ] {
         let (_parent, directory) = directory();
         let storage = Storage::in_directory(&directory).unwrap();
         change(&storage, Durability::Immediate, |pending| {
@@ -167,7 +169,7 @@ fn a_state_with_blocks_has_a_format_that_older_versions_refuse() {
         });
         drop(storage);
         let storage = Storage::in_directory(&directory).unwrap();
-        assert_eq!(certus_ca::features(&storage.view().unwrap()).unwrap().len(), 1);
+        assert_eq!(certus_ca::features(&storage.view().unwrap()).unwrap().len(), features);
         drop(storage);
         assert_eq!(format_of(&directory.join(STATE_FILE), "state"), format);
     }

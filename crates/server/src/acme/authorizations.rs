@@ -9,9 +9,9 @@ use certus_acme::payload::deactivates;
 use certus_acme::seal::AuthorizationUrl;
 use certus_acme::{AuthorizationState, Problem, ProblemKind, SignedRequest};
 use certus_ca::store::{StoreError, View};
-use certus_ca::{AuthorizationId, AuthorizationOutcome, OrderId, ProofOutcome, ServiceCommand};
+use certus_ca::{AuthorizationId, AuthorizationOutcome, OrderId, ServiceCommand};
 use certus_pki::defaults::{FAILED_PROOFS_MAX, ORDER_LIFETIME, PROOF_LIFETIME};
-use certus_pki::{Feature, Lifetime, UnixTime};
+use certus_pki::{Lifetime, UnixTime};
 use tracing::info;
 
 use super::answer::Answer;
@@ -147,12 +147,7 @@ impl AcmeServer {
     ) -> Result<(), StateError> {
         let id = id_of(client, url);
         let by = self.managers.own.clone();
-        let command = if self.state().uses(Feature::LifeCycle)? {
-            ServiceCommand::RecordAuthorization { id, outcome, by }
-        } else {
-            let outcome = ProofOutcome::of(&outcome, self.state().now());
-            ServiceCommand::RecordProof { account: id.account, order: id.order, name: id.name, outcome, by }
-        };
+        let command = ServiceCommand::RecordAuthorization { id, outcome, by };
         self.services.propose_for_client(command).await.map(drop)
     }
 }

@@ -5,7 +5,7 @@ use certus_ca::{
     Absence, AddressClaims, AdmissionRule, Block, BlockTarget, LifeCycleCommand, NameSource, TokenSubject,
     Wish,
 };
-use certus_pki::{Diagnostic, Explain, Feature};
+use certus_pki::{Diagnostic, Explain};
 
 use crate::context::ManagerContext;
 use crate::issuing::admission::Judgement;
@@ -95,15 +95,12 @@ impl<'a> Shown<'a> {
         let Shown { context: ManagerContext { state, identity, .. }, subject, addresses, .. } = self;
         if !addresses.is_empty() {
             let known = state.read(|view| certus_ca::addresses(view, subject))?;
-            if addresses.iter().any(|address| !known.contains(address)) && state.uses(Feature::Withdrawals)? {
+            if addresses.iter().any(|address| !known.contains(address)) {
                 let (subject, addresses, by) = (self.subject.clone(), addresses.clone(), identity.clone());
                 state.propose(&LifeCycleCommand::RecordAddresses { subject, addresses, by }.into()).await?;
             }
         }
         let Some(login) = &self.login else { return Ok(()) };
-        if !state.uses(Feature::StrictBlocks)? {
-            return Ok(());
-        }
         if let Some(source) = login.new_source.clone() {
             state
                 .propose(&LifeCycleCommand::RecordNameSource { source, by: identity.clone() }.into())

@@ -80,7 +80,9 @@ where
         let requester = caller.as_ref().map(Caller::requester);
         let is_hurried = request.headers().contains_key(HURRY_HEADER) && authorise::only_reads(&call);
         let first = decide(&self.context, &call, caller.as_ref());
-        if first.is_ok() && !may_lag(&self.context, &call) {
+        let awaits_migration =
+            !self.context.state.is_migrated() && !is_served_before_migration(&call, caller.as_ref());
+        if first.is_ok() && !awaits_migration && !may_lag(&self.context, &call) {
             accepted(&self.context, &call, caller.as_ref());
             let context = is_paced(&call).then(|| self.context.clone());
             let answer = self.inner.call(request);
@@ -96,6 +98,9 @@ where
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
         Box::pin(hurry::serve(is_hurried, async move {
+            if awaits_migration && let Err(why) = context.state.await_migration().await {
+                return Ok(to_status(&why).into_http());
+            }
             let mut request = Some(request);
             let (answered, is_outdated) = {
                 let answer = async {
@@ -147,6 +152,15 @@ where
             Ok(answer)
         }))
     }
+}
+
+/// Returns true for the calls of managers, and for those with which an operator finds and removes the manager that holds up the migration.
+fn is_served_before_migration(call: &str, caller: Option<&Caller>) -> bool {
+    caller.and_then(Caller::node).is_some_and(|(node, _)| node.role == Role::Manager)
+        || matches!(
+            call.rsplit('/').next(),
+            Some("Info" | "Bundle" | "ListManagers" | "Preview" | "RemoveManager" | "AcceptClocks")
+        )
 }
 
 /// Returns true for the calls that catch up even if the local state permits them.

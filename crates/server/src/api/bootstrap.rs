@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use certus_ca::{Candidate, JoinRequest, Login, NodeState, Refusal, Wish};
+use certus_ca::{Candidate, JoinRequest, Login, NodeState, Refusal};
 use certus_pki::{Diagnostic, Explain, NodeId, Role, SpiffeId, error_code};
 use certus_wire::v1;
 use tonic::{Request, Response, Status};
@@ -12,8 +12,7 @@ use tracing::info;
 use zeroize::{Zeroize, Zeroizing};
 
 use super::node::journal;
-use super::{Caller, refuse};
-use crate::admit::by_join_token::join_by_token;
+use super::{Caller, refuse, too_old};
 use crate::admit::{Application, admit, optional_id};
 use crate::approvals;
 use crate::context::ManagerContext;
@@ -43,10 +42,10 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         let ip = caller.as_ref().map(|caller| caller.address.ip());
         let from = caller.as_ref().map(|caller| caller.address.to_string()).unwrap_or_default();
         let mut request = request.into_inner();
-        if let Some(token) = service_accounts::token_in(&request.secret) {
-            let joined = self.join_older_pod(token, &request).await;
+        if service_accounts::token_in(&request.secret).is_some() {
             request.secret.zeroize();
-            return self.answer(joined, caller.as_ref());
+            let why = too_old("sidecar").hint("upgrade the image: run certus kubernetes inject again");
+            return self.answer(Err(why), caller.as_ref());
         }
         let join = read(&request);
         request.secret.zeroize();
@@ -197,20 +196,6 @@ fn read(request: &v1::JoinRequest) -> Result<JoinRequest, Diagnostic> {
 type Admitted = Result<(SpiffeId, Vec<Vec<u8>>), Diagnostic>;
 
 impl Bootstrap {
-    /// Admits a pod whose sidecar is of an earlier version.
-    async fn join_older_pod(&self, token: &str, request: &v1::JoinRequest) -> Admitted {
-        let malformed = |error: certus_wire::Malformed| error.explain();
-        let public_key = certus_wire::csr_of(&request.csr).map_err(malformed)?.public_key;
-        let role = certus_wire::parsed("role", &request.role).map_err(malformed)?;
-        let id = certus_wire::parsed("id", &request.id).map_err(malformed)?;
-        let node = SpiffeId { cluster: self.context.identity.cluster.clone(), role, id };
-        let wish = Wish::of(role);
-        let judgement = self.context.admission.judge_for(Proof::of(token), &wish).await?;
-        judgement.choose(&wish)?;
-        let chain = join_by_token(&self.context, &judgement, &node, public_key).await?;
-        Ok((node, chain))
-    }
-
     /// Answers a node that has shown a JWT.
     fn answer(
         &self,

@@ -1,7 +1,6 @@
 //! The `Cluster` service: status, tokens, nodes, certificates and managers.
 
 mod adopted_lists;
-mod amend;
 pub(super) mod blocks;
 mod events;
 mod former;
@@ -11,6 +10,7 @@ mod policy;
 mod remove;
 mod revoke;
 pub(super) mod rules;
+mod safe_defaults;
 mod settings;
 mod status;
 mod webhook;
@@ -23,7 +23,7 @@ use aws_lc_rs::rand::fill;
 use certus_ca::{Command, CreateToken, Reply};
 use certus_client::view::gaps;
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Directive, Epoch, Feature, Grant, JoinToken, Lifetime, Role, SpiffeId, error_code};
+use certus_pki::{Directive, Epoch, Grant, JoinToken, Lifetime, Role, SpiffeId, error_code};
 use certus_wire::rpc::Incoming;
 use certus_wire::v1::rotate_root_request::Step;
 use certus_wire::{epoch_to_wire, parsed, v1};
@@ -37,7 +37,6 @@ use crate::context::ManagerContext;
 use crate::crl::Supply;
 use crate::issuing::tokens;
 use crate::managers::remove::revoke_compromised::Reporter;
-use crate::state::features::use_feature;
 use crate::state::replicated_state::StateError;
 
 /// The longest wait for committed changes to reach this manager's own credentials. That takes milliseconds.
@@ -148,7 +147,7 @@ impl v1::cluster_server::Cluster for Cluster {
         let subject = request.into_inner().subject;
         let has_subject = subject.is_some();
         let command = match subject {
-            Some(subject) => self.hand_over(create.clone(), subject).await?,
+            Some(subject) => self.hand_over(create.clone(), subject)?,
             None => Command::CreateToken(create.clone()),
         };
         let reply = self.propose(&command).await?;
@@ -386,7 +385,6 @@ impl v1::cluster_server::Cluster for Cluster {
     async fn set_grant(&self, request: Request<v1::SetGrantRequest>) -> Answer<v1::SetGrantReply> {
         let by = caller_of(&request)?;
         let (node, grant) = self.grant_change(request.get_ref())?;
-        self.use_policy().await?;
         let (_, effects) =
             self.commit(Command::SetGrant { node: node.clone(), grant, by: by.clone() }).await?;
         info!(%node, %grant, %by, "the grant of an operator was changed");
@@ -396,8 +394,11 @@ impl v1::cluster_server::Cluster for Cluster {
         }))
     }
 
-    async fn list_managers(&self, _request: Request<v1::ListManagersRequest>) -> Answer<v1::ManagerList> {
-        let managers = self.context.managers.status().await.map_err(|error| refuse(&error))?;
+    async fn list_managers(&self, request: Request<v1::ListManagersRequest>) -> Answer<v1::ManagerList> {
+        let mut managers = self.context.managers.status().await.map_err(|error| refuse(&error))?;
+        if request.get_ref().with_versions {
+            self.context.managers.add_versions(&mut managers).await.map_err(|error| refuse(&error))?;
+        }
         let epoch = self.context.state.read(|view| certus_ca::epoch(view)).map_err(|error| refuse(&error))?;
         Ok(Response::new(v1::ManagerList { managers, epoch: Some(epoch_to_wire(epoch)) }))
     }
@@ -443,12 +444,6 @@ impl Cluster {
         self.context.metrics.refused(explanation.code);
         info!(%explanation, "command refused");
         refuse(&explanation)
-    }
-
-    /// Makes sure that every manager supports policies and changes of grants.
-    async fn use_policy(&self) -> Result<(), Status> {
-        let used = use_feature(&self.context.managers, Feature::ClusterPolicy).await;
-        used.map_err(|error| refuse(&error))
     }
 
     /// Fails if nothing is called `name` here and this manager cannot catch up: the others may know the name.

@@ -59,9 +59,8 @@ pub(super) async fn cluster_wide(
     all.ahead = ahead.take(NAMED_MAX).map(|node| v1::Presence::clone(node)).collect();
     all.offline = offline(context, &connected)?.0;
     all.gaps = gaps(context, &connected)?;
-    let unknown: Vec<_> = connected.values().filter(|node| node.gaps.is_none()).collect();
-    let names = unknown.iter().take(NAMED_MAX).map(|node| node.node.clone()).collect();
-    all.gaps_unknown = Some(v1::Names { count: unknown.len() as u64, names });
+    // Commands of 0.1.0 read this.
+    all.gaps_unknown = Some(v1::Names::default());
     // Workers that joined after the restored backup was made still serve traffic, but cannot watch.
     let unrecorded = restored.map_err(|error| refuse(&error))?.certs;
     for cert in unrecorded.into_iter().filter(|cert| cert.refused.is_none()) {

@@ -194,7 +194,7 @@ impl ApiListener {
         };
         let stream = match outcome {
             Ok(stream) => stream,
-            Err(error) => {
+            Err(certus_tls::AcceptError { cause: error, .. }) => {
                 metrics.handshake(Side::Server, Err(&error));
                 let explanation = error.explain();
                 if context.rejections.should_log(explanation.code, Some(address.ip())) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_ca::RenewRequest;
-use certus_pki::{Feature, Features, Role};
+use certus_pki::{Features, Role};
 use certus_wire::rpc::{Incoming, Outgoing};
 use certus_wire::v1;
 use parking_lot::Mutex;
@@ -21,11 +21,10 @@ use tracing::{debug, info, warn};
 
 use self::watcher::{Watcher, lost_contact, removed_manager};
 use super::auth_layer::RefusedWorker;
-use super::{Caller, caller_of, identity_of, peer_of, programs, refuse};
+use super::{Caller, caller_of, identity_of, peer_of, programs, refuse, too_old};
 use crate::admit::{Application, admit, optional_id};
 use crate::context::ManagerContext;
 use crate::issuing::admission::Proof;
-use crate::state::features::use_feature;
 
 /// Updates queued for a slow node. When the queue is full, its watcher waits and then continues from the
 /// table.
@@ -44,10 +43,6 @@ impl v1::node_server::Node for Node {
         let peer = peer_of(&request)?;
         let csr = certus_wire::csr_of(&request.get_ref().csr).map_err(|error| refuse(&error))?;
         let node = identity_of(&peer)?;
-        if peer.peer.expired && node.role == Role::Worker {
-            let used = use_feature(&self.context.managers, Feature::ClusterPolicy).await;
-            used.map_err(|error| refuse(&error))?;
-        }
         let v1::RenewRequest { token, rule, .. } = request.get_ref();
         let state = &self.context.state;
         let is_by_rule = !token.is_empty()
@@ -140,6 +135,13 @@ impl v1::node_server::Node for Node {
         if let Some(refused) = refused {
             return refused::answer(refused, &self.context, &first).await.map(Response::new);
         }
+        if !Features::of_names(&first.understands).has_baseline() {
+            let why = too_old("worker").hint("upgrade this worker: until then it learns of no revocation");
+            address.inspect(|address| {
+                self.context.rejected_nodes.rejected(&node, &why, *address, self.context.state.now())
+            });
+            return Err(refuse(&why));
+        }
         let node_epoch = certus_wire::epoch(first.enforced.as_ref());
 
         let context = self.context.clone();
@@ -147,9 +149,8 @@ impl v1::node_server::Node for Node {
             journal::Sent::begin(&context, first.journal.as_ref()).await.map_err(|why| refuse(&why))?;
         let kept = journal::note_kept(&context, &node, &first.kept.unwrap_or_default());
         let kept = journal::left_to_record(&context, &node, kept).await;
-        let understands = Features::of_names(&first.understands);
-        let stream = context.presence.arrived(&node, context.state.now(), node_epoch, &understands);
-        context.presence.authenticated(&node, stream, &peer.peer);
+        let stream = context.presence.arrived(&node, context.state.now(), node_epoch);
+        context.presence.authenticated(&node, stream, &peer.peer, &first.version);
         // A restart of a worker with a full disk needs its previous certificate.
         let is_stored = first.gaps.as_ref().is_some_and(|gaps| gaps.unsaved_certificate.is_none());
         if is_stored && node.role == Role::Worker {
@@ -172,7 +173,6 @@ impl v1::node_server::Node for Node {
                 peer,
                 stream,
                 report_request,
-                understands,
                 journal: Mutex::new(journal),
                 updates,
             };

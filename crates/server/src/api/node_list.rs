@@ -135,6 +135,7 @@ pub(super) fn node_record(
         rule: certus_ca::admission(view, &node.identity)?
             .and_then(|one| one.rule)
             .map(|rule| rule.to_string()),
+        version: presence.map(|presence| presence.version.clone()).unwrap_or_default(),
         connected_since: presence.map(|presence| presence.since),
         grant: node.grant.to_string(),
         revoked: node.state != NodeState::Active,

@@ -3,7 +3,7 @@
 use certus_ca::{Refusal, ServiceHolder, ServiceProfile, ServiceRefusal, ServiceRequest};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::escape::shorten;
-use certus_pki::{Feature, Lifetime, Lineage, Peer, San, SpiffeId, Subject, UnixTime, error_code};
+use certus_pki::{Lifetime, Lineage, Peer, San, SpiffeId, Subject, UnixTime, error_code};
 use certus_wire::v1::certify_request::Holder;
 use certus_wire::{csr_of, parsed, v1};
 use tracing::{debug, info};
@@ -11,7 +11,6 @@ use tracing::{debug, info};
 use super::auth_layer::is_on_record;
 use crate::context::ManagerContext;
 use crate::issuing::issuance::IssueError;
-use crate::state::features::use_feature;
 use crate::state::replicated_state::StateError;
 
 /// The prefix of an e-mail address among the names of a request.
@@ -41,7 +40,6 @@ pub(super) async fn certify(
             ));
         }
     };
-    use_features(context).await?;
     let now = context.state.now();
     let own_end = context.state.read(|view| certus_ca::dependents_end(view, &worker, now));
     let not_after =
@@ -70,24 +68,12 @@ pub(super) async fn sign(
     let (emails, names): (Vec<String>, _) =
         request.names.iter().cloned().partition(|name| name.starts_with(EMAIL));
     let emails: Vec<String> = emails.iter().map(|email| email[EMAIL.len()..].to_owned()).collect();
-    use_features(context).await?;
-    if !emails.is_empty() {
-        use_feature(&context.managers, Feature::EmailNames).await.map_err(|error| error.explain())?;
-    }
     let holder = ServiceHolder::Manual { operator, subject: subject.der().to_vec(), emails };
     let now = context.state.now();
     let not_after = end(now, request.lifetime_secs);
     let request = service_request(holder, profile(&request.profile)?, &request.csr, &names, not_after)?;
     let chain = issue(context, now, request, None).await.map_err(|error| error.explain())?;
     Ok(v1::Certified { chain })
-}
-
-/// Makes sure that every manager can record these certificates, and rules for workloads.
-pub(super) async fn use_features(context: &ManagerContext) -> Result<(), Diagnostic> {
-    for feature in [Feature::Services, Feature::LifeCycle, Feature::OtherPrograms] {
-        use_feature(&context.managers, feature).await.map_err(|error| error.explain())?;
-    }
-    Ok(())
 }
 
 /// Refuses a certificate that only serves to renew: one that is not on record, or whose issuer is distrusted.

@@ -9,7 +9,7 @@ use certus_ca::{
     BlockTarget, JournalEntry, NodeRecord, Refusal, Restore, RuleRefusal, Withdrawal, Witness, journal,
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Feature, Grant, KeptTrust, Reason, Role, SpiffeId, error_code};
+use certus_pki::{CertId, Grant, KeptTrust, Reason, Role, SpiffeId, error_code};
 use certus_wire::status::explanation_to_wire;
 use certus_wire::{cert_id_to_wire, kept_from_wire, kept_to_wire, names, v1};
 
@@ -64,9 +64,8 @@ pub(super) fn here(context: &ManagerContext) -> Result<v1::Restored, Diagnostic>
 /// Returns the unrecorded certificates and the nodes' reports of all managers that answer.
 pub(super) async fn everywhere(context: &ManagerContext) -> Result<v1::Restored, Diagnostic> {
     let mut all = here(context)?;
-    // Older managers lack the call. Without a restore, only a single manager can have lost changes.
-    let is_restored = context.publisher.current().epoch().generation > 0;
-    if !is_restored || !context.state.uses(Feature::LifeCycle).map_err(|error| error.explain())? {
+    // Without a restore, only a single manager can have lost changes.
+    if context.publisher.current().epoch().generation == 0 {
         return Ok(all);
     }
     for other in context.managers.restored_elsewhere().await {
@@ -281,8 +280,7 @@ fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdr
     Ok(v1::RecoveredWithdrawal { at: entry.at.secs(), text: entry.withdrawal.to_string(), remedy })
 }
 
-/// Lets a worker that starts after a restore report its revocations before it gets CRLs. One of an older version would deliver
-/// them without those.
+/// Lets a worker that starts after a restore report its revocations before it gets CRLs.
 pub(super) async fn await_report(context: &ManagerContext, caller: &SpiffeId) {
     let generation = context.publisher.current().epoch().generation;
     if generation > 0 && caller.role == Role::Worker {

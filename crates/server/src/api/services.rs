@@ -13,16 +13,14 @@ use certus_ca::{
     TokenOptions, service_token, service_tokens,
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Feature, Lifetime, San, SpiffeId, TokenId, UnixTime, error_code};
+use certus_pki::{CertId, Lifetime, San, SpiffeId, TokenId, UnixTime, error_code};
 use certus_wire::{cert_id_to_wire, parsed, v1};
 use tracing::info;
 
 use super::page::{cursor, page_of};
-use super::programs::use_features;
 use super::tokens::tokens_to_wire;
 use crate::context::ManagerContext;
 use crate::public_port::crl_routes::ROOTS_PATH;
-use crate::state::features::use_feature;
 use crate::state::replicated_state::StateError;
 
 /// How long the creation of a token waits for the issuers of other managers. Clients wait ten seconds for a
@@ -44,13 +42,6 @@ pub(super) async fn create_token(
     let (names, ranges) = TokenName::split(names.map_err(|error| error.explain())?);
     let options = TokenOptions { ranges, has_secret_url: request.secret_url };
     let until_revoked = request.until_revoked;
-    // Managers of earlier versions can record such a token too.
-    let is_plain = options == TokenOptions::default() && !until_revoked;
-    if is_plain {
-        use_feature(&context.managers, Feature::Services).await.map_err(explain)?;
-    } else {
-        use_features(context).await?;
-    }
     // A token is useless without an issuer for services.
     context.services.ensure().await.map_err(|error| error.explain())?;
     let mut id = [0; 6];
@@ -61,7 +52,7 @@ pub(super) async fn create_token(
     let ttl = Lifetime::from_secs(request.ttl_secs);
     let create =
         CreateServiceToken { token, names, proven: request.proven, ttl, uses: request.uses, by: by.clone() };
-    let command = match is_plain {
+    let command = match options == TokenOptions::default() && !until_revoked {
         true => ServiceCommand::CreateToken(create),
         false => ServiceCommand::CreateTokenWith { create, options, until_revoked },
     };

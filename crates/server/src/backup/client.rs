@@ -12,7 +12,7 @@ use certus_os::files::replace;
 use certus_pki::{Passphrase, UnixTime};
 use certus_raft::storage::blocking;
 
-use super::encryption::{BACKUP_FORMAT, BackupKey, FIRST_FORMAT, Head};
+use super::encryption::{BACKUP_FORMAT, BackupKey, Head};
 use super::read::{self, Backup, Hashing, Progress};
 use super::records::Discard;
 use super::{BackupError, directory};
@@ -99,16 +99,8 @@ async fn write_and_verify(
     // The lock tells `remove_unfinished` that the file is in use. On a file system without locks,
     // `remove_unfinished` removes nothing.
     let _ = file.try_lock();
-    let mut format = BACKUP_FORMAT;
-    let (key, bytes, written) = loop {
-        let (head, key) = blocking(|| BackupKey::new(&options.passphrase, format))?;
-        match write(options, &file, temporary, &head, &key, progress).await? {
-            Some((bytes, written)) => break (key, bytes, written),
-            // The program was upgraded, and the manager still runs the older version.
-            None if format != FIRST_FORMAT => format = FIRST_FORMAT,
-            None => return Err(BackupError::Refused { why: "it cannot decode the request".into() }),
-        }
-    };
+    let (head, key) = blocking(|| BackupKey::new(&options.passphrase, BACKUP_FORMAT))?;
+    let (bytes, written) = write(options, &file, temporary, &head, &key, progress).await?;
     let backup = blocking(|| {
         let (head, input) = read::open(temporary)?;
         read::read_with(&key, head, input, &mut Discard, |rows| progress(Progress::Checking { rows }))
@@ -123,8 +115,7 @@ async fn write_and_verify(
     Ok(backup)
 }
 
-/// Writes what the manager exports; returns the file's size and hash. `None` if the manager does not know the
-/// format.
+/// Writes what the manager exports; returns the file's size and hash.
 async fn write(
     options: &BackupOptions,
     file: &File,
@@ -132,7 +123,7 @@ async fn write(
     head: &Head,
     key: &BackupKey,
     progress: &mut (dyn FnMut(Progress) + Send),
-) -> Result<Option<(u64, String)>, BackupError> {
+) -> Result<(u64, String), BackupError> {
     let writing = |error| BackupError::io("write", temporary, error);
     let mut out = Hashing::new(BufWriter::with_capacity(256 << 10, file));
     let mut body = zeroize::Zeroizing::new(head.as_bytes().to_vec());
@@ -146,7 +137,6 @@ async fn write(
     match streamed.await.map_err(BackupError::NoManager)? {
         Streamed::Whole => {}
         Streamed::Stopped(error) => return Err(writing(error)),
-        Streamed::Refused(StatusCode::BAD_REQUEST, _) => return Ok(None),
         Streamed::Refused(_, why) => {
             return Err(BackupError::Refused { why: why.trim().to_owned() });
         }
@@ -164,7 +154,7 @@ async fn write(
     })
     .map_err(writing)?;
     let (bytes, sha256) = out.finish();
-    Ok(Some((bytes, sha256.to_string())))
+    Ok((bytes, sha256.to_string()))
 }
 
 /// Tells the manager in `data_dir` that a backup is complete, so that the cluster records the time of the
@@ -177,8 +167,7 @@ pub async fn record_backup(data_dir: &Path) -> Result<(), BackupError> {
         .await
         .map_err(BackupError::NoManager)?
     {
-        // An older manager records no backups.
-        (StatusCode::OK | StatusCode::NOT_FOUND, _) => Ok(()),
+        (StatusCode::OK, _) => Ok(()),
         (_, why) => Err(BackupError::NotRecorded { why }),
     }
 }

@@ -21,8 +21,6 @@ use super::BackupError;
 const MAGIC: &[u8; 8] = b"CERTUSBK";
 /// The newest format that this version reads, and the one it writes.
 pub(crate) const BACKUP_FORMAT: u16 = 2;
-/// The format without revocation lists, the only one that older managers write.
-pub(crate) const FIRST_FORMAT: u16 = 1;
 /// Argon2id, version 1.3: the only key derivation function so far.
 const KDF_ARGON2ID: u8 = 1;
 

@@ -15,7 +15,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use certus_ca::LifeCycleCommand;
-use certus_pki::{Explain, Feature, UnixTime};
+use certus_pki::{Explain, UnixTime};
 use certus_raft::storage::{StateView, blocking};
 use certus_raft::{Outgoing, SnapshotRows, SnapshotVerifier};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -23,7 +23,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::{info, warn};
 use zeroize::Zeroizing;
 
-use super::encryption::{BackupKey, FIRST_FORMAT, HEAD, Head, Sealer};
+use super::encryption::{BACKUP_FORMAT, BackupKey, HEAD, Head, Sealer};
 use super::records::{self, Kind, LISTS, Manifest, RECORD_HEAD, Unconfirmed, is_plain_name};
 use super::{BackupError, absent_keys, directory};
 use crate::context::ManagerContext;
@@ -62,8 +62,7 @@ pub(crate) fn router(context: Arc<ManagerContext>) -> Router {
 async fn record_backup(State(Exporter { context, .. }): State<Exporter>) -> Response {
     let recorded = async {
         context.managers.require_majority().await?;
-        // A backup must not activate the feature `life-cycle`: backups are the way to roll back an upgrade.
-        if context.state.uses(Feature::LifeCycle)? {
+        if context.state.is_migrated() {
             context
                 .state
                 .propose(&LifeCycleCommand::RecordBackup { by: context.identity.clone() }.into())
@@ -84,9 +83,13 @@ async fn export_backup(State(exporter): State<Exporter>, body: Bytes) -> Respons
     let refused = |status, why: String| (status, format!("{why}\n")).into_response();
     let request = body
         .split_at_checked(HEAD)
-        .and_then(|(head, key)| Some((Head::from_bytes(head).ok()?, BackupKey::from_bytes(key)?)));
+        .and_then(|(head, key)| Some((Head::from_bytes(head).ok()?, BackupKey::from_bytes(key)?)))
+        .filter(|(head, _)| head.format() == BACKUP_FORMAT);
     let Some((head, key)) = request else {
-        return refused(StatusCode::BAD_REQUEST, "this version cannot decode the header or the key".into());
+        return refused(
+            StatusCode::BAD_REQUEST,
+            "this version cannot decode the header or the key: use the manager's version of certus".into(),
+        );
     };
     let Ok(slot) = exporter.slots.clone().try_acquire_owned() else {
         return refused(StatusCode::CONFLICT, "another backup is in progress".into());
@@ -134,7 +137,7 @@ impl Export {
         let cluster_key = context.dir.cluster_key().map_err(BackupError::Keys)?;
         secrets.retain(|(name, _)| name != CLUSTER_KEY);
         secrets.push((CLUSTER_KEY.to_owned(), Zeroizing::new(cluster_key.reveal().to_vec())));
-        let lists = if head.format() == FIRST_FORMAT { Vec::new() } else { lists(&context.dir)? };
+        let lists = lists(&context.dir)?;
         let (view, unconfirmed) = match is_confirmed {
             true => (context.state.replica.view().map_err(BackupError::Storage)?, None),
             false => whole_log(context).map(|(view, unconfirmed)| (view, Some(unconfirmed)))?,

@@ -138,12 +138,8 @@ impl RevocationLists {
         } else {
             let wait = Duration::from_secs(request.wait_secs.into()).min(WAIT_MAX);
             let mut changes = self.changes.subscribe();
-            // Managers of earlier versions discard the CRL of a former root, and would request it in a busy
-            // loop.
             let ends_wait = |catalogue: &Catalogue, ca: &ListingCa| {
-                let is_former_root = ca.is_frozen && ca.is_root && ca.adopted_after.is_none();
-                !is_former_root
-                    && (is_manager || !self.is_withheld(catalogue, ca))
+                (is_manager || !self.is_withheld(catalogue, ca))
                     && self.store.list(&ca.key_hash).is_some_and(|list| is_newer(&list))
             };
             let has_newer_list = || {
@@ -165,7 +161,6 @@ impl RevocationLists {
         let state = &self.managers.state;
         let restores =
             state.read(|view| recent_restores(view, state.now())).map_err(MaintenanceError::State)?;
-        let key_to_certify = if is_manager { &request.ocsp_key[..] } else { &[] };
         Ok(v1::RevocationListSet {
             generation: catalogue.cluster().epoch.generation,
             revision: catalogue.cluster().epoch.revision,
@@ -174,7 +169,6 @@ impl RevocationLists {
             returnable: self.returnable()?.iter().map(|ca| ca.as_bytes().to_vec()).collect(),
             lists: lists.map(|list| self.to_wire(&list, is_manager)).collect(),
             incomplete: incomplete.collect(),
-            ocsp_certificates: self.certify_requested(&catalogue, key_to_certify),
         })
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use certus_ca::ListingCa;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Crl, Feature, Sha256, SpiffeId, error_code};
+use certus_pki::{CertId, Crl, Sha256, SpiffeId, error_code};
 use certus_raft::MemberId;
 use certus_wire::v1;
 use futures_util::StreamExt;
@@ -42,7 +42,7 @@ impl RevocationLists {
         loop {
             for other in self.managers.others() {
                 if waiting.insert(other.member) {
-                    polls.push(self.poll(other.member, other.node));
+                    polls.push(self.poll(other.member));
                 }
             }
             tokio::select! {
@@ -55,27 +55,15 @@ impl RevocationLists {
     }
 
     /// Long-polls one manager once for newer CRLs.
-    async fn poll(&self, member: MemberId, manager: SpiffeId) -> MemberId {
+    async fn poll(&self, member: MemberId) -> MemberId {
         let client = self.managers.state.clients().and_then(|clients| clients.cluster_client(member));
         let Some(mut client) = client else {
             tokio::time::sleep(RETRY_AFTER).await;
             return member;
         };
-        // The first released version has no CRLs, and would log each call as refused.
-        let is_upgraded = self.managers.state.uses(Feature::LifeCycle).unwrap_or_default();
-        if !is_upgraded && !self.managers.knows(member, Feature::PublicUrl).await {
-            self.away.lock().insert(member);
-            tokio::time::sleep(RETRY_AFTER).await;
-            return member;
-        }
         let wait_secs = u32::try_from(WAIT.as_secs()).unwrap_or(u32::MAX);
-        let (ocsp_key, wait_secs) = match self.key_to_certify(&manager) {
-            // A short poll: OCSP for the other manager's issuers needs the responder certificates now.
-            Some(key) => (key, 1),
-            None => (Vec::new(), wait_secs),
-        };
         self.discard_damaged();
-        let request = v1::RevocationListsRequest { have: self.numbers(), wait_secs, ocsp_key };
+        let request = v1::RevocationListsRequest { have: self.numbers(), wait_secs };
         let answer = tokio::time::timeout(WAIT * 2, client.revocation_lists(request)).await;
         let Ok(Ok(answer)) = answer else {
             self.away.lock().insert(member);
@@ -188,15 +176,12 @@ impl RevocationLists {
     /// Stores the CRLs and responder certificates that the cluster's CAs signed. Returns false if a CRL is
     /// from an unknown CA.
     async fn accept(&self, answer: &v1::RevocationListSet) -> Result<bool, Diagnostic> {
-        if answer.lists.is_empty() && answer.ocsp_certificates.is_empty() {
+        if answer.lists.is_empty() {
             return Ok(true);
         }
         // The sender may have applied an entry that adds a CA, or changes the responder's key.
         self.managers.state.catch_up().await;
         let catalogue = self.catalogue().map_err(|error| error.explain())?;
-        for der in &answer.ocsp_certificates {
-            self.accept_responder(&catalogue, der);
-        }
         let mut knows_all = true;
         for list in &answer.lists {
             let Some(ca) = catalogue.cas.iter().find(|ca| ca.key_hash.as_bytes()[..] == list.ca) else {

@@ -4,21 +4,15 @@
 //! respond for an issuer whose manager is gone. These certificates are valid for OCSP signing only, so they
 //! are not recorded.
 
-use std::time::{Duration, Instant};
-
 use certus_ca::{ClusterState, ListingCa};
 use certus_pki::defaults::BACKDATE;
-use certus_pki::{Certificate, Lifetime, PrivateKey, PublicKey, Signer, SpiffeId, UnixTime, Validity};
+use certus_pki::{Certificate, PrivateKey, PublicKey, Signer, UnixTime, Validity};
 use zeroize::Zeroizing;
 
 use super::RevocationLists;
 use super::catalogue::Catalogue;
 use crate::keys::{IssuingKey, KeysError, ManagerDir, fresh_serial};
 
-/// The lifetime of a responder certificate that another manager requests.
-const REQUESTED_LIFETIME: Lifetime = Lifetime::from_days(30);
-/// The pause before an issuer that did not certify the key is asked again.
-const REQUEST_INTERVAL: Duration = Duration::from_secs(60);
 /// A PKCS#8 document (RFC 5958) with an ECPrivateKey on P-256 (RFC 5915), up to the 32 bytes of its scalar.
 const P256_DOCUMENT: [u8; 35] = [
     0x30, 0x41, 0x02, 0x01, 0x00, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06,
@@ -104,36 +98,5 @@ impl RevocationLists {
             lasts && one.not_before <= now && one.public_key == *catalogue.responder_keys.current()
         };
         !ca.is_root && !self.store.responder(&ca.key_hash).is_some_and(|one| is_good(&one))
-    }
-
-    /// Returns the responder's key if the issuers of `manager` should certify it. Earlier versions send no
-    /// responder certificate with their CRLs.
-    pub(super) fn key_to_certify(&self, manager: &SpiffeId) -> Option<Vec<u8>> {
-        let catalogue = self.last_catalogue().ok()?;
-        let now = self.managers.state.now();
-        let mut certification_requested_at = self.certification_requested_at.lock();
-        certification_requested_at.retain(|_, at| at.elapsed() < REQUEST_INTERVAL);
-        let mut is_needed = false;
-        for ca in catalogue.cas.iter().filter(|ca| ca.manager.as_ref() == Some(manager) && !ca.is_frozen) {
-            if self.lacks_responder(&catalogue, ca, now)
-                && !certification_requested_at.contains_key(&ca.key_hash)
-            {
-                certification_requested_at.insert(ca.key_hash, Instant::now());
-                is_needed = true;
-            }
-        }
-        is_needed.then(|| catalogue.responder_keys.current().spki_der().to_vec())
-    }
-
-    /// Certifies another manager's responder key with each local issuer. Managers of earlier versions each
-    /// have their own key.
-    pub(super) fn certify_requested(&self, catalogue: &Catalogue, spki: &[u8]) -> Vec<Vec<u8>> {
-        let Ok(key) = PublicKey::from_spki_der(spki) else { return Vec::new() };
-        let Some(now) = self.managers.state.agreed_time() else { return Vec::new() };
-        let certified = |ca: &ListingCa| {
-            let issuing = self.key_of(catalogue.cluster(), ca).ok()??;
-            certify(&issuing, &key, now, now.plus(REQUESTED_LIFETIME)).ok()
-        };
-        catalogue.cas.iter().filter(|ca| !ca.is_root).filter_map(certified).collect()
     }
 }

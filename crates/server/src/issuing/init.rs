@@ -19,8 +19,8 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::issue::IssueError;
 use certus_pki::key::{KeyError, Passphrase};
 use certus_pki::{
-    Bundle, CaPlan, ClusterName, Feature, Issuer, KeyType, LeafPlan, Lifetime, NodeId, NodeSubject,
-    PrivateKey, PublicUrl, Role, Sha256, Signer, SpiffeId, Subject, UnixTime, Validity, error_code,
+    Bundle, CaPlan, ClusterName, Issuer, KeyType, LeafPlan, Lifetime, NodeId, NodeSubject, PrivateKey,
+    PublicUrl, Role, Sha256, Signer, SpiffeId, Subject, UnixTime, Validity, error_code,
 };
 use certus_raft::storage::{Storage, StorageError};
 use certus_raft::{InitializeReplicaError, OpenError, Replica};
@@ -30,7 +30,7 @@ pub use self::adopt::{AdoptedList, CaInFiles, CrossSign, ListSource};
 use crate::keys::sealing::SealingKey;
 use crate::keys::signing_key::SigningKey;
 use crate::keys::{IssuingKey, KeysError, ManagerDir, fresh_serial};
-use crate::state::features;
+use crate::state::replicated_state::baseline;
 use crate::state::replicated_state::{CaMachine, ReplicatedState, StateError};
 
 /// The options of a new cluster.
@@ -324,10 +324,9 @@ impl NewCluster {
 impl NewCluster {
     /// Records the features, the public URL and the adopted CA, after genesis.
     async fn complete(&self, state: &ReplicatedState, options: &InitOptions) -> Result<(), StateError> {
-        // A new cluster has all features from its first request. A cluster of an older version enables them
-        // later: see `features::adopt_features`.
-        for feature in features::log_features() {
-            self.use_feature(state, feature).await?;
+        for feature in baseline::log_features() {
+            let (feature, by) = (feature.name().to_owned(), self.manager.plan.identity.clone());
+            state.propose(&Command::UseFeature { feature, members: Vec::new(), by }).await?;
         }
         if options.url.is_some() {
             let url = options.url.clone();
@@ -338,13 +337,6 @@ impl NewCluster {
             Some(ca) => self.adopt(state, ca).await,
             None => Ok(()),
         }
-    }
-
-    /// Enables a feature without polling other managers: there are none yet.
-    async fn use_feature(&self, state: &ReplicatedState, feature: Feature) -> Result<(), StateError> {
-        let feature = feature.name().to_owned();
-        let by = self.manager.plan.identity.clone();
-        state.propose(&Command::UseFeature { feature, members: Vec::new(), by }).await.map(drop)
     }
 }
 

@@ -9,15 +9,13 @@ use certus_ca::{
 };
 use certus_pki::cert::Certificate;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Feature, LeafPlan, Lineage, NodeSubject, Role, Serial, SpiffeId, UnixTime};
+use certus_pki::{CertId, LeafPlan, Lineage, Role, Serial, SpiffeId, UnixTime};
 use certus_runtime::log_throttle::{LineLimits, LogThrottle};
 use parking_lot::RwLock;
 use tracing::debug;
 
 use crate::issuing::list_gate::ListGate;
 use crate::keys::{IssuingKey, KeysError, fresh_serial, serial_bits};
-use crate::state::features::{is_older_manager, use_feature};
-use crate::state::group::Managers;
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// Limits the audit records of cloned nodes that are refused a renewal. A clone retries every few minutes, so
@@ -28,21 +26,14 @@ const COPIES_RECORDED: LineLimits = LineLimits { per_key: 1, total: 100, period:
 /// Signs with this manager's current issuer.
 pub(crate) struct Issuance {
     pub(super) state: Arc<ReplicatedState>,
-    managers: Arc<Managers>,
     pub(crate) gate: Arc<ListGate>,
     key: RwLock<Arc<IssuingKey>>,
     copies: LogThrottle<CertId>,
 }
 
 impl Issuance {
-    pub(crate) fn new(managers: Arc<Managers>, gate: Arc<ListGate>, key: IssuingKey) -> Issuance {
-        Issuance {
-            state: managers.state.clone(),
-            managers,
-            gate,
-            key: RwLock::new(Arc::new(key)),
-            copies: LogThrottle::new(COPIES_RECORDED),
-        }
+    pub(crate) fn new(state: Arc<ReplicatedState>, gate: Arc<ListGate>, key: IssuingKey) -> Issuance {
+        Issuance { state, gate, key: RwLock::new(Arc::new(key)), copies: LogThrottle::new(COPIES_RECORDED) }
     }
 
     /// Returns the current issuer.
@@ -129,12 +120,11 @@ impl Issuance {
             self.gate.require(issuing.issuer.certificate()).await?;
         }
         let issuer = issuing.issuer.clone().published_at(self.state.public_url()?);
-        let form = self.subject_of(&plan.identity, renewed.is_none()).await?;
+        let form = self.state.read(|view| certus_ca::subject_of(view, &plan.identity))?;
         // Nodes must reach a restored manager, even one that was removed after its backup.
         let renewed = renewed.filter(|_| plan.identity.role != Role::Manager);
         let serial = self.serial(renewed.map(|cert| Lineage::renewal(cert.serial)))?;
-        let der =
-            issuing.key.sign_for_caller(move |key| issuer.sign_leaf_as(form, &plan, serial, key)).await?;
+        let der = issuing.key.sign_for_caller(move |key| issuer.sign_leaf(form, &plan, serial, key)).await?;
         let issued = match self.state.propose(&command(der.clone())).await? {
             Reply::Admitted(issued) | Reply::Renewed(issued) => issued,
             _ => return Err(StateError::Mismatched { request: "request for a certificate" }.into()),
@@ -145,20 +135,6 @@ impl Issuance {
             return Ok(vec![der, issuing.issuer.certificate().der.clone()]);
         }
         self.chain_of(issued.der)
-    }
-
-    /// Returns the form of a node's subject. A join does not wait until an upgraded cluster enables its features by itself:
-    /// a new id would get a bare one meanwhile, and keep it.
-    async fn subject_of(&self, node: &SpiffeId, is_join: bool) -> Result<NodeSubject, StateError> {
-        if is_join && self.state.read(|view| certus_ca::has_mixed_subjects(view))? {
-            for feature in [Feature::LifeCycle, Feature::GrantedNames] {
-                match use_feature(&self.managers, feature).await {
-                    Err(failed) if is_older_manager(&failed) => break,
-                    used => used?,
-                }
-            }
-        }
-        self.state.read(|view| certus_ca::subject_of(view, node))
     }
 
     /// Returns the chain of `leaf`: the certificate and its issuer, which may be a former issuer.

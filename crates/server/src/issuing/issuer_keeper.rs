@@ -10,8 +10,8 @@ use std::time::Duration;
 use certus_ca::{ClusterState, Command, IssuerPurpose, IssuerState, IssuerView, Reply, ServiceCommand};
 use certus_pki::issue::IssueError;
 use certus_pki::{
-    CaPlan, Certificate, Explain, Feature, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Sha256, SpiffeId,
-    Subject, UnixTime, Validity,
+    CaPlan, Certificate, Explain, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Sha256, SpiffeId, Subject,
+    UnixTime, Validity,
 };
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -215,29 +215,14 @@ impl Requirements {
 
 /// The content of an issuer's certificate.
 pub(crate) enum IssuerPlan {
-    Nodes {
-        ca: CaPlan,
-        /// True if the subject contains the hash of the key, which makes it unique. Older managers cannot
-        /// sign such an issuer again for another root.
-        is_distinct: bool,
-    },
-    Services {
-        subject: Subject,
-        validity: Validity,
-        /// True if the name constraints are marked critical.
-        is_critical: bool,
-    },
+    Nodes(CaPlan),
+    Services { subject: Subject, validity: Validity },
 }
 
 impl IssuerPlan {
     /// Plans the issuer for nodes of `manager`.
-    pub(crate) fn for_nodes(
-        state: &ReplicatedState,
-        manager: &SpiffeId,
-        validity: Validity,
-    ) -> Result<IssuerPlan, StateError> {
-        let ca = CaPlan::issuer(&manager.cluster, &CaPlan::issuer_tag(&manager.id), validity);
-        Ok(IssuerPlan::Nodes { ca, is_distinct: state.uses(Feature::DistinctIssuers)? })
+    pub(crate) fn for_nodes(manager: &SpiffeId, validity: Validity) -> IssuerPlan {
+        IssuerPlan::Nodes(CaPlan::issuer(&manager.cluster, &CaPlan::issuer_tag(&manager.id), validity))
     }
 }
 
@@ -262,14 +247,10 @@ impl RootSigner {
         let IssuingKey { issuer: root, key: root_key } = self.0;
         let serial = fresh_serial()?;
         root_key.sign(|root_key| match plan {
-            IssuerPlan::Nodes { ca, is_distinct: true } => Subject::of_ca(&ca.common_name, &key.hash())
+            IssuerPlan::Nodes(ca) => Subject::of_ca(&ca.common_name, &key.hash())
                 .map_err(IssueError::Subject)
                 .and_then(|subject| root.sign_ca_as(&subject, ca, key, serial, root_key)),
-            IssuerPlan::Nodes { ca, is_distinct: false } => root.sign_ca(ca, key, serial, root_key),
-            IssuerPlan::Services { subject, validity, is_critical: true } => {
-                root.sign_service_issuer(subject, key, *validity, serial, root_key)
-            }
-            IssuerPlan::Services { subject, validity, is_critical: false } => {
+            IssuerPlan::Services { subject, validity } => {
                 root.sign_noncritical_service_issuer(subject, key, *validity, serial, root_key)
             }
         })

@@ -238,8 +238,7 @@ impl Issuers {
         let signer = RootSigner::open(&self.dir, cluster, root).map_err(MaintenanceError::Keys)?;
         let key = self.dir.new_issuer_key(key_type).map_err(MaintenanceError::Keys)?;
         let validity = validity_under(root, from, lifetime);
-        let plan = IssuerPlan::for_nodes(&self.managers.state, &self.managers.own, validity);
-        let plan = plan.map_err(MaintenanceError::State)?;
+        let plan = IssuerPlan::for_nodes(&self.managers.own, validity);
 
         let issuer = signer.sign(&plan, key.public_key()).map_err(MaintenanceError::Keys)?;
         Ok(IssuingKey { issuer, key })

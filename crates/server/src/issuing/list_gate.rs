@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use crate::keys::signing_root::signing_root;
 use crate::state::replicated_state::StateError;
-use crate::state::view::{ClusterView, Connected, is_older_and_failing};
+use crate::state::view::{ClusterView, Connected};
 pub(crate) use wait::Meanwhile;
 use wait::{Managers, UNKNOWN_FOR, Wait, lacks_list};
 
@@ -184,13 +184,7 @@ impl ListGate {
     /// Returns the programs that lack a CRL with these key identifiers, or whose workers are away.
     fn programs_without(&self, connected: &Connected, needed: &[Vec<u8>]) -> Result<Vec<String>, StateError> {
         let mut programs = self.programs_away(connected)?;
-        let older = connected
-            .iter()
-            .filter(|(_, presence)| is_older_and_failing(presence))
-            .map(|(worker, _)| &**worker);
-        programs.extend(
-            lacking(connected, needed).chain(older).map(|worker| format!("a program on {}", worker.id)),
-        );
+        programs.extend(lacking(connected, needed).map(|worker| format!("a program on {}", worker.id)));
         Ok(programs)
     }
 

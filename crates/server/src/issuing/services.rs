@@ -241,6 +241,3 @@ fn not_ready(cause: Option<MaintenanceError>) -> Diagnostic {
     cause.into_iter().fold(why, |why, cause| why.fact("because", cause.explain().message))
         .hint("certus cluster status shows whether the root's key is offline; then: certus cluster root bring-online FILE")
 }
-
-#[cfg(test)]
-mod tests;

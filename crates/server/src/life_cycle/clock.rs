@@ -8,7 +8,7 @@ use axum::Router;
 use axum::routing::post;
 use certus_ca::{Command, LifeCycleCommand};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Feature, SpiffeId, UnixTime};
+use certus_pki::{SpiffeId, UnixTime};
 use certus_tls::Clock;
 use certus_wire::v1;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use tracing::warn;
 use crate::admin_socket::answer;
 use crate::context::ManagerContext;
 use crate::managers::recover::open_only_voter;
-use crate::state::features::{use_feature, use_feature_alone};
+use crate::state::migration::{migrate, migrate_alone};
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// The longest wait for a leader: managers whose clocks have jumped elect none.
@@ -85,9 +85,7 @@ pub async fn accept_clock_of_stopped(data_dir: &Path, clock: Clock) -> Result<Ac
     let now = state.now();
     let set_back = async {
         let Some(from) = state.time_ahead_of(now)? else { return Ok(None) };
-        for feature in [Feature::LifeCycle, Feature::Checklist, Feature::TimeCorrection] {
-            use_feature_alone(&state, feature, &manager).await?;
-        }
+        migrate_alone(&state, &manager).await?;
         state.propose(&command(from, &manager)).await.map(|_| Some(from.secs()))
     };
     let set_back_from: Result<_, StateError> = set_back.await;
@@ -114,9 +112,7 @@ fn can_propose(context: &ManagerContext) -> bool {
 }
 
 async fn set_back(context: &ManagerContext, by: &SpiffeId) -> Result<(), StateError> {
-    for feature in [Feature::LifeCycle, Feature::Checklist, Feature::TimeCorrection] {
-        use_feature(&context.managers, feature).await?;
-    }
+    migrate(&context.managers).await?;
     let from = context.state.cluster_time()?;
     context.state.propose(&command(from, by)).await?;
     warn!(%from, %by, "the cluster's time was set back");

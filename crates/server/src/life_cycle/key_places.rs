@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use certus_ca::{IssuerPurpose, IssuerState, IssuerView, LifeCycleCommand};
 use certus_hsm::TokenKey;
-use certus_pki::{Diagnostic, Explain, Feature, error_code};
+use certus_pki::{Diagnostic, Explain, error_code};
 use certus_wire::status::explanation_to_wire;
 use certus_wire::v1;
 use tracing::{debug, error, info, warn};
@@ -13,7 +13,6 @@ use crate::context::ManagerContext;
 use crate::issuing::issuer_keeper::has_begun;
 use crate::keys::IssuingKey;
 use crate::keys::signing_key::SigningKey;
-use crate::state::features::use_feature;
 
 /// Each check is a signature, for which clouds charge.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
@@ -169,9 +168,6 @@ async fn abandon_misplaced(context: &ManagerContext) -> Result<bool, Diagnostic>
         }
         let has_begun = has_begun(&issuer, context.state.now());
         if issuer.state == IssuerState::Signing {
-            for feature in [Feature::LifeCycle, Feature::HardwareKeys] {
-                use_feature(&context.managers, feature).await.map_err(|error| error.explain())?;
-            }
             // Its last list may be final.
             context.revocation_lists.settle().await;
             abandon(context, &issuer, has_begun && key.in_own_token().is_none_or(|key| key.check().is_ok()))

@@ -133,7 +133,7 @@ impl Handles {
             .identity()
             .is_some_and(|own| own.leaf().authority_key_id == issuer.subject_key_id);
         let gate = Arc::new(ListGate::new(view.clone(), has_signed.then(|| issuer.key_hash())));
-        let issuance = Arc::new(Issuance::new(managers.clone(), gate.clone(), issuing));
+        let issuance = Arc::new(Issuance::new(state.clone(), gate.clone(), issuing));
         let issuers = Arc::new(Issuers {
             managers: managers.clone(),
             dir: dir.clone(),

@@ -17,6 +17,9 @@ const STORE_FILES: [&str; 2] = ["log.redb", "state.redb"];
 
 /// Returns the reasons why the manager is not ready; empty if it is ready.
 pub(crate) fn not_ready(context: &ManagerContext) -> Vec<Diagnostic> {
+    if let Err(waits) = context.state.require_migrated() {
+        return vec![waits];
+    }
     let mut reasons = Vec::new();
     let managers = &context.managers;
     if context.state.replica.status().leader.is_none() {

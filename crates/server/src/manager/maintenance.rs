@@ -15,10 +15,12 @@ use crate::issuing::list_gate::LOOK_MIN;
 use crate::issuing::overdue::watch_deadlines;
 use crate::managers::membership_sync::MembershipSync;
 use crate::state::features::{FEATURE_POLL_INTERVAL, adopt_features};
+use crate::state::migration;
 
 type Task = fn(Arc<ManagerContext>) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
 const TASKS: &[Task] = &[
+    |context| Box::pin(async move { migration::run(&context.managers).await }),
     |context| Box::pin(async move { sweep(&context).await }),
     |context| Box::pin(async move { context.trust.follow().await }),
     // Separate from the issuers' task: an offline root must not keep the manager from renewing its own
@@ -29,12 +31,6 @@ const TASKS: &[Task] = &[
         Box::pin(async move {
             context.own_certificate.usable().await;
             context.issuers.keep().await;
-        })
-    },
-    |context| {
-        Box::pin(async move {
-            context.own_certificate.usable().await;
-            context.services.keep().await;
         })
     },
     |context| {
@@ -51,10 +47,7 @@ const TASKS: &[Task] = &[
         })
     },
     |context| Box::pin(async move { publish_new_issuers(&context).await }),
-    |context| Box::pin(async move { context.root_rotation.release_in_time().await }),
     |context| Box::pin(async move { context.root_data_key.delete_in_time().await }),
-    |context| Box::pin(async move { crate::life_cycle::key_places::keep(&context).await }),
-    |context| Box::pin(async move { crate::life_cycle::run(&context).await }),
     |context| Box::pin(async move { context.revocation_lists.keep(&context.contact).await }),
     |context| Box::pin(async move { context.revocation_lists.copy().await }),
     |context| Box::pin(async move { context.contact.watch(&context.managers, &context.removed).await }),
@@ -64,7 +57,6 @@ const TASKS: &[Task] = &[
     |context| Box::pin(async move { context.addresses.run().await }),
     |context| Box::pin(MembershipSync::new(context.managers.clone(), context.removal.clone()).run()),
     |context| Box::pin(async move { watch_deadlines(&context.view, &context.metrics).await }),
-    |context| Box::pin(async move { adopt_features(&context.managers, FEATURE_POLL_INTERVAL).await }),
     |context| Box::pin(async move { sweep_reports(&context).await }),
     |context| Box::pin(async move { context.admission.watch_reviews().await }),
     |context| {
@@ -75,13 +67,32 @@ const TASKS: &[Task] = &[
     },
 ];
 
+/// The tasks whose commands would be refused before the migration.
+const AFTER_MIGRATION: &[Task] = &[
+    |context| {
+        Box::pin(async move {
+            context.own_certificate.usable().await;
+            context.services.keep().await;
+        })
+    },
+    |context| Box::pin(async move { context.root_rotation.release_in_time().await }),
+    |context| Box::pin(async move { crate::life_cycle::key_places::keep(&context).await }),
+    |context| Box::pin(async move { crate::life_cycle::run(&context).await }),
+    |context| Box::pin(async move { adopt_features(&context.managers, FEATURE_POLL_INTERVAL).await }),
+];
+
 /// How often the reports of nodes that have left are dropped.
 const REPORT_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts all background tasks.
 pub(crate) fn start(context: &Arc<ManagerContext>, tasks: &TaskTracker) {
-    for task in TASKS {
-        let work = task(context.clone());
+    let all = TASKS.iter().map(|task| (task, false)).chain(AFTER_MIGRATION.iter().map(|task| (task, true)));
+    for (task, waits) in all {
+        let (work, state) = (task(context.clone()), context.state.clone());
+        let work = async move {
+            state.until(|| !waits || state.is_migrated()).await;
+            work.await;
+        };
         let stopping = context.stopping.clone();
         tasks.spawn(async move {
             tokio::select! {

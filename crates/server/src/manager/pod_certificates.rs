@@ -6,11 +6,10 @@ use certus_ca::{ServiceHolder, ServiceProfile, ServiceRequest};
 use certus_pki::defaults::POD_BACKDATE;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::jwt::ServiceAccount;
-use certus_pki::{Certificate, Feature, Lifetime, PublicKey, San, Validity, error_code};
+use certus_pki::{Certificate, Lifetime, PublicKey, San, Validity, error_code};
 use tracing::info;
 
 use super::Manager;
-use crate::state::features::use_feature;
 
 /// The shortest lifetime that Kubernetes accepts.
 const LIFETIME_MIN: Lifetime = Lifetime::from_hours(1);
@@ -40,15 +39,11 @@ pub struct PodCertificate {
 }
 
 impl Manager {
-    /// Makes sure that this manager can issue certificates to pods. From then on, managers of versions
-    /// without them cannot join.
+    /// Makes sure that this manager can issue certificates to pods.
     ///
     /// # Errors
-    /// A manager is older or away at the first call, or there is no issuer and the root's key is offline.
+    /// There is no issuer and the root's key is offline.
     pub async fn prepare_for_pods(&self) -> Result<(), Diagnostic> {
-        for feature in [Feature::Services, Feature::PodCertificates] {
-            use_feature(&self.context.managers, feature).await.map_err(|error| error.explain())?;
-        }
         self.context.services.ensure().await.map_err(|error| error.explain())
     }
 

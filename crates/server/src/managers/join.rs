@@ -15,7 +15,7 @@ use certus_client::api::{ExpectedManager, manager_channel};
 use certus_client::files::{KeyLock, NodeDir, Stored};
 use certus_hsm::KeyPlace;
 pub(crate) use certus_node::enrol;
-use certus_node::{EnrolError, NodeOptions};
+use certus_node::{EnrolError, EnrolOptions};
 use certus_os::files::FileError;
 use certus_pki::csr::CsrError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
@@ -137,7 +137,7 @@ pub async fn join(options: &JoinOptions) -> Result<ManagerJoined, JoinManagerErr
         .map_err(|error| JoinManagerError::Listen { address, error })?;
     let node_dir = NodeDir::open(&options.data_dir).map_err(JoinManagerError::Files)?;
     refuse_existing_manager(&options.data_dir).map_err(JoinManagerError::Place)?;
-    let mut node = NodeOptions::new(options.data_dir.clone(), Role::Manager);
+    let mut node = EnrolOptions::new(Role::Manager);
     node.id = Some(options.id.clone());
     node.token = options.token.clone();
     node.clock = options.clock.clone();
@@ -255,10 +255,8 @@ impl Registering<'_> {
         if issuer.key_hash() != issuer_key.public_key().hash() {
             return Err(JoinManagerError::AnotherKey);
         }
-        // Older managers do not name the root of the data key: their cluster has only one root.
-        let only_root = self.stored.bundle.roots().first().map(certus_pki::Root::key_hash);
-        let named = certus_wire::hash("data_key_root", &reply.data_key_root).ok();
-        let root = named.or(only_root).ok_or(JoinManagerError::AnotherKey)?;
+        let root =
+            certus_wire::hash("data_key_root", &reply.data_key_root).or(Err(JoinManagerError::AnotherKey))?;
         let unfinished = ManagerDir::unfinished(&self.options.data_dir);
         discard(unfinished.path()).map_err(JoinManagerError::Place)?;
         let issuing = IssuingKey { issuer, key: issuer_key };

@@ -25,6 +25,7 @@ use certus_tls::Clock;
 use futures_util::future::join_all;
 
 use crate::keys::{KeysError, ManagerDir};
+use crate::state::migration;
 use crate::state::replicated_state::{CaMachine, ReplicatedState, StateError};
 
 /// The effects of a recovery, read without a change.
@@ -153,8 +154,8 @@ pub(crate) async fn open_only_voter(
 }
 
 fn recovery(log: &Replayed, by: &SpiffeId) -> Result<Vec<Command>, StoreError> {
-    let mut commands =
-        vec![BeginGeneration { backup_made_at: None, generation: None, by: by.clone() }.into()];
+    let mut commands = migration::steps(&log.whole, by)?;
+    commands.push(BeginGeneration { backup_made_at: None, generation: None, by: by.clone() }.into());
     let after = certus_ca::revision(&log.committed)?;
     if let Some(cluster) = certus_ca::cluster(&log.whole)?
         && after < cluster.epoch.revision

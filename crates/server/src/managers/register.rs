@@ -79,11 +79,7 @@ impl Registration {
             voter: request.voter,
             by: own.clone(),
         };
-        // Older managers know only the first command. There may be some as long as no feature is in use.
-        let command = match features.is_empty() {
-            true => Command::RegisterManager(enlist),
-            false => Command::RegisterManagerWithFeatures { registration: enlist, features },
-        };
+        let command = Command::RegisterManagerWithFeatures { registration: enlist, features };
         let Reply::ManagerRegistered { member, .. } = state.propose(&command).await? else {
             return Err(StateError::Mismatched { request: "registration of a manager" }.into());
         };
@@ -114,7 +110,7 @@ impl Registration {
         let (cluster, root) = read.ok_or(TransferError::NoRoot)?;
         state.check_clock().map_err(TransferError::State)?;
         let validity = validity_under(&root, state.now(), cluster.settings.issuer_lifetime);
-        let plan = IssuerPlan::for_nodes(state, node, validity).map_err(TransferError::State)?;
+        let plan = IssuerPlan::for_nodes(node, validity);
         let signer = RootSigner::open(&self.dir, &cluster, &root).map_err(TransferError::Keys)?;
         signer.sign(&plan, key).map_err(TransferError::Keys)
     }

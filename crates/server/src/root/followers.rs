@@ -20,13 +20,10 @@ pub(crate) struct Followers {
 
 impl Followers {
     /// Compares the epoch that each node enforces with the last change of the roots; later changes of other
-    /// things do not count. A node of an older version reports each epoch too, but never changes its root.
+    /// things do not count.
     pub(crate) fn read(view: &dyn View, connected: &Connected) -> Result<Followers, StoreError> {
         let mut followers = Followers::default();
-        let rotation = certus_ca::root_rotation(view)?;
-        let signing = rotation.as_ref().map(|rotation| rotation.signing);
-        // Nodes of an older version keep the cluster's first root.
-        let is_first_current = rotation.is_none_or(|rotation| rotation.first == Some(rotation.signing));
+        let signing = certus_ca::root_rotation(view)?.map(|rotation| rotation.signing);
         // Cached by epoch: thousands of nodes share a few epochs.
         let mut outdated: HashMap<Epoch, bool> = HashMap::new();
         for (node, presence) in connected {
@@ -36,11 +33,9 @@ impl Followers {
                 None => certus_ca::roots_changed_since(view, epoch)?,
             };
             outdated.insert(epoch, is_outdated);
-            let older_version = !presence.follows_roots;
-            let is_behind = if older_version { !is_first_current } else { is_outdated };
-            let files = !is_behind && signing.is_some_and(|root| programs_lack_root(presence, &root));
-            if is_behind || files {
-                followers.behind.push(v1::NodeBehind { node: node.to_string(), older_version, files });
+            let files = !is_outdated && signing.is_some_and(|root| programs_lack_root(presence, &root));
+            if is_outdated || files {
+                followers.behind.push(v1::NodeBehind { node: node.to_string(), files, older_version: false });
             } else {
                 followers.following += 1;
             }

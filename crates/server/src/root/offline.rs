@@ -13,7 +13,7 @@ use certus_ca::{ClusterState, Command, LifeCycleCommand, RootPlace};
 use certus_hsm::{CaKey, KeyPlace, KeyUri};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::key::Passphrase;
-use certus_pki::{Certificate, Feature, NodeId, Sha256, UnixTime, error_code};
+use certus_pki::{Certificate, NodeId, Sha256, UnixTime, error_code};
 use certus_raft::storage::blocking;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
@@ -28,7 +28,6 @@ use crate::keys::signing_root::{SigningRoot, former_root, signing_root};
 use crate::metrics::ManagerMetrics;
 use crate::root::data_key::RootDataKey;
 use crate::root::forecast::{Alert, Forecast, last_issuer_expiries, log_alert};
-use crate::state::features::use_feature;
 use crate::state::group::Managers;
 use crate::state::replicated_state::StateError;
 
@@ -225,10 +224,7 @@ impl OfflineRoot {
         let command = Command::TakeRootOffline { root, by: by.clone() };
         self.wait_for_issuers(&cluster, &record, &command).await?;
         self.lists.settle().await;
-        // The key's place is only shown, so an older manager is no reason to refuse.
-        if let Some(uri) = uri
-            && self.use_tokens().await.is_ok()
-        {
+        if let Some(uri) = uri {
             let place = RootPlace { root, uri: uri.parse::<KeyUri>()?.location().to_string() };
             state
                 .propose(&LifeCycleCommand::PlaceRoot { place, by: by.clone() }.into())
@@ -305,7 +301,6 @@ impl OfflineRoot {
             return Err(another_key(&root, &key.public_key().hash()));
         }
         if let Some(own) = key.in_own_token() {
-            self.use_tokens().await?;
             // One more manager has the token, or its module or PIN has moved.
             if self.root_key(&cluster, &record).is_ok_and(|current| current.location().is_some()) {
                 self.dir.attach_root(own).map_err(|error| error.explain())?;
@@ -357,7 +352,6 @@ impl OfflineRoot {
 
     /// Opens or generates the key of the next root in a token of this manager.
     async fn attach_next(&self, key_type: &str, uri: &str) -> Result<Value, Diagnostic> {
-        self.use_tokens().await?;
         let (_, root) = self.issuers.signing_root().map_err(|error| error.explain())?;
         let key_type = match key_type {
             "" => Certificate::from_der(&root.der).map_err(|error| error.explain())?.public_key.key_type(),
@@ -380,13 +374,6 @@ impl OfflineRoot {
         }
         let attached = self.dir.attach_root(key).map_err(|error| error.explain())?;
         Ok(json!({ "uri": attached.uri, "public_key": attached.public_key }))
-    }
-
-    async fn use_tokens(&self) -> Result<(), Diagnostic> {
-        for feature in [Feature::LifeCycle, Feature::HardwareKeys] {
-            use_feature(&self.managers, feature).await.map_err(|error| error.explain())?;
-        }
-        Ok(())
     }
 
     /// Returns the URIs of the keys of the root and of the former one. Each is empty unless that key is in a token.

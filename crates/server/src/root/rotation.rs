@@ -15,9 +15,7 @@ use std::time::{Duration, Instant};
 use certus_ca::{Command, LifeCycleCommand, Refusal, Reply, RotateRoot};
 use certus_pki::defaults::ROOT_OVERLAP_MAX;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{
-    CaPlan, Certificate, ClusterName, Epoch, Feature, Issuer, Lifetime, Sha256, SpiffeId, error_code,
-};
+use certus_pki::{CaPlan, Certificate, ClusterName, Epoch, Issuer, Lifetime, Sha256, SpiffeId, error_code};
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
 use parking_lot::Mutex;
@@ -32,7 +30,6 @@ use crate::keys::signing_root::{SigningRoot, signing_root};
 use crate::keys::{KeysError, ManagerDir, fresh_serial};
 use crate::root::data_key::RootDataKey;
 use crate::state::company;
-use crate::state::features::use_feature;
 use crate::state::group::Managers;
 use crate::state::presence::Presence;
 use crate::state::replicated_state::StateError;
@@ -78,12 +75,6 @@ impl RootRotator {
         request: v1::RotateRootRequest,
         by: SpiffeId,
     ) -> Result<v1::RotateRootReply, Diagnostic> {
-        if !request.subject.is_empty() {
-            use_feature(&self.managers, Feature::CompanyRoot).await.map_err(|error| error.explain())?;
-        } else if matches!(request.step(), Step::Prepare | Step::Begin) {
-            // While a manager is older, the new root has the former key identifier.
-            let _ = use_feature(&self.managers, Feature::CompanyRoot).await;
-        }
         if matches!(request.step(), Step::Prepare | Step::Begin) {
             company::require_room_for_root(&self.managers.state).map_err(|error| error.explain())?;
         }
@@ -91,11 +82,6 @@ impl RootRotator {
             return self.prepare(&request);
         }
         self.managers.require_majority().await.map_err(|error| error.explain())?;
-        // Without this feature, former roots have no CRLs. Ignore errors: an emergency does not wait for an
-        // older manager.
-        if use_feature(&self.managers, Feature::LifeCycle).await.is_ok() {
-            let _ = use_feature(&self.managers, Feature::Checklist).await;
-        }
         // Ignore a refusal of the preview: the step itself reports and records it.
         let effects = self.preview(&request, &by).await.unwrap_or_default();
         let key_uri = || {
@@ -136,7 +122,7 @@ impl RootRotator {
             }
             Step::Compromised => self.replace_compromised(&request, by).await,
             Step::Finish | Step::Undo | Step::DistrustAdopted => {
-                let (command, waits_for) = self.end_command(&request, by, false).await?;
+                let (command, waits_for) = self.end_command(&request, by).await?;
                 Ok(v1::RotateRootReply { waits_for, ..self.end(command).await? })
             }
             Step::Prepare | Step::Unspecified => {
@@ -147,12 +133,11 @@ impl RootRotator {
 
     /// Returns the command that ends the trust in a root, and the number of certificates that finishing waits
     /// for. The command names the current root, because another operator may replace it while this request
-    /// waits. With `will_adopt`, the command follows one that enables the feature `life-cycle`.
+    /// waits.
     async fn end_command(
         &self,
         request: &v1::RotateRootRequest,
         by: SpiffeId,
-        will_adopt: bool,
     ) -> Result<(Command, u64), Diagnostic> {
         let state = &self.managers.state;
         let signing = self.signing_root()?.1.key_hash;
@@ -183,9 +168,7 @@ impl RootRotator {
         if waits_for.is_empty() || request.force == Some(true) {
             return Ok((Command::FinishRootRotation { signing, by }, 0));
         }
-        if request.force.is_some()
-            && (will_adopt || state.uses(Feature::LifeCycle).map_err(|error| error.explain())?)
-        {
+        if request.force.is_some() {
             return Ok((LifeCycleCommand::FinishSoon { signing, by }.into(), waits_for.len() as u64));
         }
         let names = &waits_for[..waits_for.len().min(NAMED_MAX)];
@@ -232,7 +215,7 @@ impl RootRotator {
         by: SpiffeId,
     ) -> Result<v1::RotateRootReply, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
-        self.require_ready(overlap).await?;
+        check_overlap(overlap)?;
         self.data_key.fetch_if_missing().await.map_err(|error| error.explain())?;
         let (cluster, former) = self.root_to_replace(&request.replaces)?;
         let former_key = self.key_of(&former)?;
@@ -262,7 +245,7 @@ impl RootRotator {
         by: SpiffeId,
     ) -> Result<v1::RotateRootReply, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
-        self.require_ready(overlap).await?;
+        check_overlap(overlap)?;
         let prepared = self.prepared.lock().take().filter(|(since, _)| since.elapsed() < PREPARED_FOR);
         let signed = Certificate::from_der(&cross).map_err(|error| error.explain())?;
         let is_same = |(_, new): &(Instant, NewRoot)| new.certificate.key_hash() == signed.key_hash();
@@ -280,7 +263,6 @@ impl RootRotator {
         by: SpiffeId,
     ) -> Result<v1::RotateRootReply, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
-        self.require_ready(Lifetime::from_secs(0)).await?;
         let (cluster, former) = self.root_to_replace(&request.replaces)?;
         let new = self.generate_root(&cluster, &former, request)?;
         self.with_new_data_key(&new, None, Lifetime::from_secs(0), by).await
@@ -390,8 +372,6 @@ impl RootRotator {
     /// Ends the trust in a root: finishes or undoes the current rotation, or distrusts the adopted CA.
     async fn end(&self, command: Command) -> Result<v1::RotateRootReply, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
-        let feature = command.feature().unwrap_or(Feature::RootRotation);
-        use_feature(&self.managers, feature).await.map_err(|error| error.explain())?;
         let reply = self.managers.state.propose(&command).await.map_err(|error| error.explain())?;
         let (_, root) = self.signing_root()?;
         info!(root = %root.key_hash.short(), "the trusted roots have changed; this one signs");
@@ -424,40 +404,6 @@ impl RootRotator {
         Ok(v1::RotateRootReply { epoch, tokens, ..v1::RotateRootReply::default() })
     }
 
-    /// Fails while a manager or a connected node could not follow to another root.
-    async fn require_ready(&self, overlap: Lifetime) -> Result<(), Diagnostic> {
-        self.require_followers(overlap).await?;
-        use_feature(&self.managers, Feature::RootRotation).await.map_err(|error| error.explain())
-    }
-
-    async fn require_followers(&self, overlap: Lifetime) -> Result<(), Diagnostic> {
-        if overlap > ROOT_OVERLAP_MAX {
-            let message = "the former root would stay trusted for too long";
-            return Err(Diagnostic::new(error_code::OUT_OF_BOUNDS, message)
-                .compared(format!("at most {ROOT_OVERLAP_MAX}"), overlap));
-        }
-        self.require_version("follow to another root", |presence| presence.follows_roots).await
-    }
-
-    /// Fails with the names of the connected nodes whose version cannot do `what`.
-    async fn require_version(&self, what: &str, can: fn(&v1::Presence) -> bool) -> Result<(), Diagnostic> {
-        let connected = self.view.connected_everywhere().await;
-        let older = connected.iter().filter(|(_, presence)| !can(presence));
-        let older: Vec<&str> = older.map(|(node, _)| node.id.as_str()).collect();
-        if !older.is_empty() {
-            let more = older.len().saturating_sub(NAMED_MAX);
-            let mut named = older[..older.len().min(NAMED_MAX)].join(", ");
-            if more > 0 {
-                named.push_str(&format!(" and {more} more"));
-            }
-            let message = format!("some connected nodes are of a version that cannot {what}");
-            return Err(Diagnostic::new(error_code::VERSIONS_DIFFER, message)
-                .fact("nodes", named)
-                .hint("install this version on them, or stop them: certus node list"));
-        }
-        Ok(())
-    }
-
     fn signing_root(&self) -> Result<(ClusterName, SigningRoot), Diagnostic> {
         let read = self.managers.state.read(|view| signing_root(view)).map_err(|error| error.explain())?;
         let (cluster, root) = read.ok_or_else(|| MaintenanceError::NoIdentity.explain())?;
@@ -483,6 +429,14 @@ impl RootRotator {
         let cluster_key = self.dir.cluster_key().map_err(|error| error.explain())?;
         self.dir.root_key(&self.managers.own.cluster, &cluster_key, root).map_err(explain_offline)
     }
+}
+
+fn check_overlap(overlap: Lifetime) -> Result<(), Diagnostic> {
+    if overlap <= ROOT_OVERLAP_MAX {
+        return Ok(());
+    }
+    let why = Diagnostic::new(error_code::OUT_OF_BOUNDS, "the former root would stay trusted for too long");
+    Err(why.compared(format!("at most {ROOT_OVERLAP_MAX}"), overlap))
 }
 
 /// Explains an error. If the root is offline, says that its key is needed for one signature.

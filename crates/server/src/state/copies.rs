@@ -88,7 +88,6 @@ impl Copies {
         address: SocketAddr,
     ) -> Arc<Notify> {
         let request = Arc::new(Notify::new());
-        // Older versions do not identify their installation.
         if !installation.is_empty() {
             let installation = installation.to_vec();
             let last_sign = Instant::now();
@@ -289,8 +288,7 @@ impl Copies {
             return alive;
         }
         for reply in managers.copies_elsewhere(here).await {
-            // Older versions answer with all their nodes, without their installations.
-            for presence in reply.connected.into_iter().filter(|presence| !presence.installation.is_empty()) {
+            for presence in reply.connected {
                 if let Ok(node) = presence.node.parse() {
                     alive.entry(node).or_default().insert(presence.installation, presence.address);
                 }

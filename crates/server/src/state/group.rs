@@ -74,6 +74,7 @@ impl Managers {
                 behind: last.zip(matched).map(|(last, matched)| last.saturating_sub(matched)),
                 away_since: None,
                 away: false,
+                version: String::new(),
             }
         };
         Ok(present.into_iter().map(manager).collect())

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use certus_ca::{Command, NodeFilter, Reply, RestoredCopy};
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Epoch, Feature, Role, SpiffeId, error_code};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
-use crate::state::features::{is_older_manager, use_feature};
+use crate::state::features::try_features;
 use crate::state::group::Managers;
 use crate::state::replicated_state::StateError;
 
@@ -55,12 +55,8 @@ impl OlderData {
         if !state.replica.is_alone() || workers.items.is_empty() {
             return Ok(());
         }
-        if let Err(failed) = use_feature(&self.managers, Feature::Resume).await {
-            if !is_older_manager(&failed) {
-                return Err(failed);
-            }
-            let why = failed.explain();
-            warn!(%why, hint = why.hint, "the log cannot record this start: older data could go unnoticed");
+        if !try_features(&self.managers, Feature::Resume).await? {
+            warn!("the log cannot record this start while a manager is away: older data could go unnoticed");
             return Ok(());
         }
         match state.propose(&Command::Resume { by: self.managers.own.clone() }).await? {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use certus_ca::ManagerRecord;
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Feature, Features, Lifetime, SpiffeId, UnixTime, error_code};
+use certus_pki::{Features, Lifetime, SpiffeId, UnixTime, error_code};
 use certus_raft::MemberId;
 use certus_wire::v1;
 use futures_util::StreamExt;
@@ -39,7 +39,7 @@ pub(crate) struct KeyStorageReport {
     pub(crate) locked: Vec<String>,
     /// In a plain file.
     pub(crate) plain: Vec<String>,
-    /// Not known: away, locked and waiting for their keys, or of an older version.
+    /// Not known: away, or locked and waiting for their keys.
     pub(crate) unknown: Vec<String>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Present {
     pub(crate) review_fault: Option<v1::Explanation>,
     /// What it has tried, if the poll asked for that.
     pub(crate) health: Option<v1::Health>,
-    /// The features that the manager supports beyond the first version.
+    /// The features that the manager supports.
     pub(crate) understands: Features,
     /// True if it refuses the operator that the poll asked about.
     pub(crate) refuses_operator: bool,
@@ -202,15 +202,6 @@ impl Managers {
         Ok(poll)
     }
 
-    /// Returns true if the manager with this number answers, and supports `feature`.
-    pub(crate) async fn knows(&self, member: MemberId, feature: Feature) -> bool {
-        let Some(manager) = self.others().into_iter().find(|manager| manager.member == member) else {
-            return false;
-        };
-        let reply = self.poll_one(&manager, v1::RollCallRequest::default()).await;
-        reply.is_some_and(|reply| Features::of_names(&reply.understands).contains(feature))
-    }
-
     /// Returns the managers on record, with what the leader knows of them: how far each lags, and which are
     /// away.
     pub(crate) async fn status(&self) -> Result<Vec<v1::Manager>, StateError> {
@@ -256,6 +247,28 @@ impl Managers {
             manager.away |= manager.away_since.is_some();
         }
         Ok(managers)
+    }
+
+    /// Asks the `managers` for their versions. Does not wait for those that are away.
+    pub(crate) async fn add_versions(&self, managers: &mut [v1::Manager]) -> Result<(), StateError> {
+        let own = self.state.replica.status().member;
+        let expected = Vec::from_iter(
+            managers.iter().filter(|one| !one.away && one.member != own).map(|one| one.member),
+        );
+        let has_all = |poll: &ManagerPoll| {
+            expected.iter().all(|member| poll.present.iter().any(|one| one.member == *member))
+        };
+        let poll = self.poll_until(v1::RollCallRequest::default(), has_all).await?;
+        for manager in managers {
+            manager.version = match poll.present.iter().find(|present| present.member == manager.member) {
+                Some(present) if present.understands.has_baseline() => present.version.clone(),
+                // Commits before 92e5d544 call themselves 0.1.0 too.
+                Some(_) => "before 0.1.0".to_owned(),
+                None if manager.member == own => env!("CARGO_PKG_VERSION").to_owned(),
+                None => String::new(),
+            };
+        }
+        Ok(())
     }
 
     /// Fails if no majority of the voters answers. Called before a command is proposed: an entry in the log
@@ -368,8 +381,8 @@ impl Managers {
         Ok(*node == self.own || is_recent)
     }
 
-    /// Polls one manager; `None` if it does not answer. An error with details counts as an answer: an older
-    /// version rejects calls that it does not know.
+    /// Polls one manager; `None` if it does not answer. An error with details counts as an answer without features, so that
+    /// a manager too old for this call is named as such.
     async fn poll_one(
         &self,
         manager: &ManagerRecord,

@@ -9,11 +9,13 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use certus_pki::{Epoch, Feature, Features, Peer, Sha256, SpiffeId, UnixTime};
+use certus_pki::{Epoch, Peer, Sha256, SpiffeId, UnixTime};
 use certus_wire::{epoch_to_wire, v1};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+/// The length to which the version of a node is truncated.
+const VERSION_CHARS_MAX: usize = 32;
 /// How many recent epochs keep their [`Commit`] record. A command may still be waiting for one of them.
 const COMMITS_MAX: usize = 256;
 /// How many nodes' disconnection times are kept. The oldest is dropped first.
@@ -169,20 +171,15 @@ impl Presence {
 
     /// Registers a node's new watch stream, which replaces an older stream of the same node. Returns the
     /// stream's number.
-    pub(crate) fn arrived(
-        &self,
-        node: &SpiffeId,
-        since: UnixTime,
-        enforced: Epoch,
-        understands: &Features,
-    ) -> u64 {
+    pub(crate) fn arrived(&self, node: &SpiffeId, since: UnixTime, enforced: Epoch) -> u64 {
         let presence = v1::Presence {
             node: node.to_string(),
             since: since.secs(),
             enforced: Some(epoch_to_wire(enforced)),
-            follows_roots: understands.contains(Feature::RootRotation),
-            follows_company: understands.contains(Feature::CompanyRoot),
-            reports_in_force: understands.contains(Feature::ProgramsInForce),
+            // Managers of 0.1.0 read these.
+            follows_roots: true,
+            follows_company: true,
+            reports_in_force: true,
             ..v1::Presence::default()
         };
         let mut state = self.lock();
@@ -200,10 +197,14 @@ impl Presence {
     }
 
     /// Records the certificate with which a node has opened its stream.
-    pub(crate) fn authenticated(&self, node: &SpiffeId, stream: u64, peer: &Peer) {
+    pub(crate) fn authenticated(&self, node: &SpiffeId, stream: u64, peer: &Peer, version: &str) {
         self.lock().update(node, stream, |presence| {
             presence.serial_end = certus_wire::traffic::serial_end(&peer.cert.serial);
             presence.not_after = peer.not_after.secs();
+            presence.version = certus_pki::escape::shorten(
+                if version.is_empty() { "0.1.0" } else { version },
+                VERSION_CHARS_MAX,
+            );
         });
     }
 

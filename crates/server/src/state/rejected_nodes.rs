@@ -1,4 +1,4 @@
-//! Nodes on record whose certificates this manager rejects. They call, and yet count as offline.
+//! Nodes on record whose certificates or versions this manager rejects. They call, and yet count as offline.
 //!
 //! Local to this manager, never replicated, and only for reports.
 
@@ -16,9 +16,13 @@ use parking_lot::{Mutex, MutexGuard};
 const NODES_MAX: usize = 1000;
 /// A rejected node retries every 30 s at the latest. Without a call for this long, it is off.
 const RECENT_SECS: i64 = 120;
-/// Rejections of the certificate itself: retrying cannot succeed.
-const CERTIFICATE_ERRORS: [ErrorCode; 3] =
-    [error_code::REVOKED, error_code::ISSUER_NOT_ACTIVE, error_code::UNKNOWN_NODE];
+/// Rejections of the certificate or the version: retrying cannot succeed.
+const LASTING_ERRORS: [ErrorCode; 4] = [
+    error_code::REVOKED,
+    error_code::ISSUER_NOT_ACTIVE,
+    error_code::UNKNOWN_NODE,
+    error_code::VERSIONS_DIFFER,
+];
 
 /// The rejected nodes.
 #[derive(Default)]
@@ -39,7 +43,7 @@ impl RejectedNodes {
     /// Records that a call of `node` was rejected. Only workers are connected all the time, so only they are
     /// reported.
     pub(crate) fn rejected(&self, node: &SpiffeId, why: &Diagnostic, address: SocketAddr, now: UnixTime) {
-        if node.role != Role::Worker || !CERTIFICATE_ERRORS.contains(&why.code) {
+        if node.role != Role::Worker || !LASTING_ERRORS.contains(&why.code) {
             return;
         }
         let mut rejected = self.lock();

@@ -1,6 +1,7 @@
 //! The cluster's replicated state, as this manager reads and changes it: the Raft replica with `ca` as its
 //! state machine.
 
+pub(crate) mod baseline;
 mod catch_up;
 pub(crate) mod clock_check;
 
@@ -17,6 +18,7 @@ use certus_raft::{Machine, MemberId, ProposeError, Replayed, Replica};
 use certus_tls::Clock;
 use tokio_util::sync::CancellationToken;
 
+use self::baseline::Migration;
 use self::catch_up::ReadRounds;
 use self::clock_check::ClockError;
 use crate::state::forward::{Forwarded, Forwarder};
@@ -65,6 +67,7 @@ pub(crate) struct ReplicatedState {
     /// Cancelled when this manager stops because it has left or was removed. It gets no further entries.
     pub(crate) removed: CancellationToken,
     pub(super) slow: Slow,
+    migration: Migration,
     read_rounds: ReadRounds,
 }
 
@@ -78,6 +81,7 @@ impl ReplicatedState {
             installation: OnceLock::new(),
             removed: CancellationToken::new(),
             slow: Slow::default(),
+            migration: Migration::default(),
             read_rounds: ReadRounds::default(),
         }
     }
@@ -177,19 +181,19 @@ impl ReplicatedState {
     }
 
     /// Returns the address from which `command` is requested, if every manager can read it in the log.
-    fn address_of(&self, command: &Command) -> Result<Option<IpAddr>, StateError> {
+    fn address_of(&self, command: &Command) -> Option<IpAddr> {
         // A manager proposes this in its own name, for the caller whose token it has verified.
         let is_for_caller =
             matches!(command, Command::LifeCycle(certus_ca::LifeCycleCommand::AdmitByRule { .. }));
-        let Some(address) = requester::address_of(command.requester().filter(|_| !is_for_caller)) else {
-            return Ok(None);
-        };
-        Ok(self.uses(Feature::RequestAddress)?.then_some(address))
+        requester::address_of(command.requester().filter(|_| !is_for_caller)).filter(|_| self.is_migrated())
     }
 
     async fn propose_or_forward(&self, command: &Command) -> Result<Reply, StateError> {
-        // A command that an older manager cannot read would stop it: see `features::use_feature`.
-        if let Some(feature) = command.feature()
+        if !baseline::may_precede(command) {
+            self.require_migrated().map_err(StateError::Explained)?;
+        }
+        // A command that an older manager cannot read would stop it: see `features::use_features`.
+        if let Some(feature) = command.feature().filter(|feature| *feature > Feature::LAST_OF_BASELINE)
             && !self.uses(feature)?
         {
             let message = format!("the managers do not use the feature `{feature}`, which this needs");
@@ -197,7 +201,7 @@ impl ReplicatedState {
         }
         self.check_time_for(command)?;
         // A command that is too large must not reach the log, where it would stop every replica.
-        let from = self.address_of(command)?;
+        let from = self.address_of(command);
         let bytes = certus_ca::format::encode_for_log(command, from).map_err(StateError::Refused)?;
         let until = Instant::now() + LEADER_WITHIN;
         loop {

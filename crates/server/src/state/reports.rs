@@ -58,8 +58,6 @@ struct Entry {
 struct Report {
     node: Name,
     is_off: bool,
-    /// False for an older node, which does not report what a revocation keeps.
-    tells_kept: bool,
     /// True if the last attempt of any link has failed.
     is_failing: bool,
     rows: Box<[Row]>,
@@ -107,7 +105,6 @@ impl Reports {
         let report = Arc::new(Report {
             node: state.name(&node.to_string()),
             is_off: traffic.off,
-            tells_kept: traffic.tells_kept,
             is_failing: rows.iter().any(|row| row.is_failing),
             rows: rows.into(),
             rest: traffic.encode_to_vec().into(),

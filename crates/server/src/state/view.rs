@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use certus_ca::{BlockTarget, Usage};
-use certus_pki::{Feature, Sha256, SpiffeId, error_code};
+use certus_pki::{Sha256, SpiffeId, error_code};
 use certus_wire::v1;
 
 use crate::state::copies::Copies;
@@ -90,19 +90,16 @@ impl ClusterView {
     pub(crate) fn usage_of(&self, connected: &Connected) -> Result<Usage, StateError> {
         let state = &self.managers.state;
         let signing = state.read(|view| certus_ca::signing_root(view))?;
-        let mut usage = Usage { is_recorded: state.uses(Feature::ProgramsInForce)?, ..Usage::default() };
+        let mut usage = Usage::default();
         for (node, presence) in connected {
             let node: &SpiffeId = node;
             if signing.as_ref().is_some_and(|root| programs_lack_root(presence, &root.key_hash)) {
                 usage.without_root.insert(node.clone());
             }
-            if !presence.reports_in_force {
-                usage.reported.insert(node.clone(), None);
-                usage.older_failing.extend(is_older_and_failing(presence).then(|| node.clone()));
-            } else if let Some(report) = presence.dependents.as_ref().filter(|report| report.is_complete) {
+            if let Some(report) = presence.dependents.as_ref().filter(|report| report.is_complete) {
                 let certs = report.certs.iter().chain(&report.served);
                 let certs = certs.filter_map(|cert| certus_wire::cert_id(Some(cert)).ok());
-                usage.reported.insert(node.clone(), Some(certs.collect()));
+                usage.reported.insert(node.clone(), certs.collect());
             }
         }
         Ok(usage)
@@ -171,12 +168,4 @@ pub(crate) fn failures_of(worker: &Arc<v1::Presence>) -> impl Iterator<Item = v1
 pub(crate) fn programs_lack_root(presence: &v1::Presence, root: &Sha256) -> bool {
     let kept = presence.dependents.as_ref().filter(|kept| kept.has_roots);
     kept.is_some_and(|kept| kept.roots.iter().all(|own| own != root.as_bytes()))
-}
-
-/// Returns true if a worker does not report what its programs have loaded, but that a reload or a check fails.
-pub(crate) fn is_older_and_failing(presence: &v1::Presence) -> bool {
-    let mut reasons =
-        presence.dependents.iter().flat_map(|report| &report.failures).filter_map(|one| one.why.as_ref());
-    !presence.reports_in_force
-        && reasons.any(|why| why.code == u32::from(certus_pki::error_code::DELIVERY.number()))
 }

@@ -39,7 +39,6 @@ pub(super) fn is_for(outbox: &v1::WebhookOutbox, record: &certus_ca::Webhook) ->
 /// Returns the newer of two outboxes. If both have changed, as during a partition, the result has the alarms and
 /// messages of both.
 pub(super) fn merge(mut one: v1::WebhookOutbox, other: v1::WebhookOutbox) -> v1::WebhookOutbox {
-    // An older manager drops this field.
     one.generation = one.generation.max(other.generation);
     let includes = |one: &v1::WebhookOutbox, other: &v1::WebhookOutbox| {
         other.changes.iter().all(|(manager, count)| one.changes.get(manager) >= Some(count))

@@ -4,10 +4,11 @@ use certus_ca::limits::PLAN_TOLERANCE;
 use certus_ca::store::View;
 use certus_ca::{Command, IssueDecision, JoinRequest, LifeCycleCommand, plan_join};
 use certus_pki::verify::verify_peer;
-use certus_pki::{Certificate, Crl, Feature, Issuer, PrivateKey, Purpose, Role, Signer, UnixTime};
+use certus_pki::{Certificate, Crl, Issuer, NodeSubject, PrivateKey, Purpose, Role, Signer, UnixTime};
 
 use super::{Authority, active_issuers, key, secret, serial, unreadable};
 use crate::rng::SeededRng;
+use crate::sim::Workload;
 use crate::sim::{Broken, Invariant};
 
 const LAST: &str = "last";
@@ -25,7 +26,7 @@ impl Authority {
             return self.verify_with_list(known, &joined, now).map(|()| None);
         }
         if log_time > now.plus(PLAN_TOLERANCE) {
-            return self.set_time_back(known, log_time).map(Some);
+            return Ok(Some(self.set_time_back(known, log_time)));
         }
         if now < self.signing_root(known).0.certificate().not_before {
             return Ok(Some(self.replace_root(rng, known, now, true)));
@@ -38,21 +39,20 @@ impl Authority {
             JoinRequest { secret_hash: secret(self.tokens), role: Role::Worker, id: node.id, public_key };
         Ok(Some(match plan_join(known, now, &request).map_err(unreadable)? {
             Ok(IssueDecision::New(plan)) => {
-                let der = issuer.sign_leaf(&plan, serial(rng), issuer_key).expect("a leaf");
+                let der =
+                    issuer.sign_leaf(NodeSubject::RoleAndId, &plan, serial(rng), issuer_key).expect("a leaf");
                 Command::Admit { request, planned_at: now, der }
             }
             _ => self.create_token(rng, known),
         }))
     }
 
-    fn set_time_back(&self, known: &dyn View, from: UnixTime) -> Result<Command, Broken> {
-        let in_use = certus_ca::features(known).map_err(unreadable)?;
-        let needed = [Feature::LifeCycle, Feature::TimeCorrection].map(|feature| feature.name().to_owned());
+    fn set_time_back(&self, known: &dyn View, from: UnixTime) -> Command {
         let by = self.identity(Role::Manager, "m1".parse().expect("an id"));
-        Ok(match needed.into_iter().find(|feature| !in_use.contains(feature)) {
-            Some(feature) => Command::UseFeature { feature, members: Vec::new(), by },
-            None => LifeCycleCommand::SetTimeBack { from, by }.into(),
-        })
+        self.setup(known)
+            .into_iter()
+            .next()
+            .unwrap_or_else(|| LifeCycleCommand::SetTimeBack { from, by }.into())
     }
 
     /// Returns an issuer of the signing root that a manager would sign with at `now`.

@@ -207,19 +207,18 @@ impl<W: Workload> Sim<W> {
 
     /// Sends commands of some clients at once.
     fn propose(&mut self, replica: &SimReplica<W>) -> Vec<Proposed> {
-        let clients = 1 + self.rng.below(CLIENTS);
-        let commands: Vec<_> = (0..clients)
-            .map(|_| {
-                self.next_id += 1;
-                let now = self.now.load(Ordering::Relaxed);
-                let command = self.clients.command(&mut self.rng, self.checker.known(), now);
-                (self.next_id, command)
-            })
-            .collect();
+        let mut commands = self.clients.setup(self.checker.known());
+        if commands.is_empty() {
+            let now = self.now.load(Ordering::Relaxed);
+            for _ in 0..=self.rng.below(CLIENTS) {
+                commands.push(self.clients.command(&mut self.rng, self.checker.known(), now));
+            }
+        }
         commands
             .into_iter()
             .map(|command| {
-                let replica = replica.clone();
+                self.next_id += 1;
+                let (replica, command) = (replica.clone(), (self.next_id, command));
                 tokio::spawn(async move { replica.propose(&command).await })
             })
             .collect()

@@ -23,6 +23,11 @@ pub trait Workload {
     /// Their state machine.
     type Machine: Subject;
 
+    /// Returns the commands that must precede those of clients, and that `known` still lacks. They are sent at once.
+    fn setup(&self, _known: &dyn View) -> Vec<<Self::Machine as Machine>::Command> {
+        Vec::new()
+    }
+
     /// The next command of a client. The client knows a slightly outdated state, and its own time. Some
     /// commands must be refused.
     fn command(

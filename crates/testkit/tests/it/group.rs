@@ -106,10 +106,10 @@ fn after_any_fault_a_node_joins_or_the_hint_leads_there() {
         ("time that was set back", |run| run.set_back),
     ];
     for (name, count) in counted {
-        // A majority must start with a wrong clock for the last one.
+        // A majority must start with a wrong clock for the last one. That is rare, so a seed that had it comes first.
         let occurs = |seed| count(&run(seed).unwrap_or_else(|violation| panic!("{violation}"))) > 0;
         let is_covered = holds(Invariant::WayOut, count) > 0 || seeds().len() == 1;
-        assert!(is_covered || (SEEDS + 1..=10 * SEEDS).any(occurs), "no {name}");
+        assert!(is_covered || [453].into_iter().chain(SEEDS + 1..=10 * SEEDS).any(occurs), "no {name}");
     }
 }
 

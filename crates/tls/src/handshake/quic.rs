@@ -22,6 +22,7 @@ use rustls_pki_types::CertificateDer;
 
 use self::session::{SharedNotes, WithNotes};
 use crate::Chain;
+use crate::error::AcceptError;
 use crate::error::HandshakeError;
 use crate::handshake::client::Client;
 use crate::handshake::server::Server;
@@ -83,22 +84,7 @@ impl Server {
     ///
     /// # Errors
     /// Why the handshake failed: the reason for which we rejected the client, or the alert that it sent.
-    pub async fn accept_quic(
-        &self,
-        incoming: Incoming,
-        streams: u32,
-    ) -> Result<QuicConnection, HandshakeError> {
-        self.accept_quic_naming(incoming, streams, &mut None).await
-    }
-
-    /// Performs the handshake like [`Server::accept_quic`], and sets `refused` like [`Server::accept_naming`].
-    #[doc(hidden)]
-    pub async fn accept_quic_naming(
-        &self,
-        incoming: Incoming,
-        streams: u32,
-        refused: &mut Option<String>,
-    ) -> Result<QuicConnection, HandshakeError> {
+    pub async fn accept_quic(&self, incoming: Incoming, streams: u32) -> Result<QuicConnection, AcceptError> {
         let notes = SharedNotes::default();
         let (config, own) = self.config()?;
         let crypto = WithNotes { inner: server_config(config)?, notes: notes.clone() };
@@ -107,8 +93,7 @@ impl Server {
         let connecting =
             incoming.accept_with(Arc::new(quic)).map_err(|error| from_quic_error(&error, &notes))?;
         let finished = finish(connecting, self.authorizer(), own, &notes, HandshakeNotes::chain_of).await;
-        *refused = notes.lock().refused.take();
-        finished
+        finished.map_err(|cause| AcceptError { cause, client: notes.lock().refused.take() })
     }
 }
 

@@ -16,6 +16,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 use crate::connections::connection_info::{ConnectionInfo, CutRecord};
 use crate::connections::lifecycle::Lifecycle;
 use crate::credentials::Credentials;
+use crate::error::AcceptError;
 use crate::error::{self, HandshakeError};
 use crate::handshake::acme_challenges::AcmeChallenges;
 use crate::handshake::read_ahead::ReadAhead;
@@ -172,21 +173,7 @@ impl Server {
     ///
     /// # Errors
     /// Why the handshake failed: the reason for which we rejected the client, or the alert that it sent.
-    pub async fn accept<IO>(&self, io: IO) -> Result<TlsStream<IO>, HandshakeError>
-    where
-        IO: AsyncRead + AsyncWrite + Unpin + Send,
-    {
-        self.accept_naming(io, &mut None).await
-    }
-
-    /// Performs the handshake like [`Server::accept`]. Sets `refused` to the name of a rejected client whose
-    /// certificate a trusted CA has signed. That client has not proved that it has the key.
-    #[doc(hidden)]
-    pub async fn accept_naming<IO>(
-        &self,
-        io: IO,
-        refused: &mut Option<String>,
-    ) -> Result<TlsStream<IO>, HandshakeError>
+    pub async fn accept<IO>(&self, io: IO) -> Result<TlsStream<IO>, AcceptError>
     where
         IO: AsyncRead + AsyncWrite + Unpin + Send,
     {
@@ -194,7 +181,7 @@ impl Server {
         let (config, own) = match self.config() {
             Ok((config, own)) => (Ok(config), own),
             Err(error) if challenges.is_some() => (Err(error), None),
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.into()),
         };
         // Boxed: the task would otherwise hold the memory of the future for as long as the connection lives.
         // Inside the timeout, because each `async fn` that takes a future has room for another copy of it.
@@ -206,8 +193,7 @@ impl Server {
                 if let Some(io) = io.filter(|_| failure.sent_alert()) {
                     linger(io).await;
                 }
-                refused.clone_from(&notes.refused);
-                return Err(failure.into_error(&notes));
+                return Err(AcceptError { cause: failure.into_error(&notes), client: notes.refused });
             }
         };
         let connection = tls.get_ref().1;

@@ -30,8 +30,10 @@ async fn first_dial(
     let server = Server::new(other.credentials(), options);
     let (near, far) = tokio::io::duplex(64 << 10);
     let pin = JoinToken::new([7; 16], &pinned.key_hash()).pin();
-    let (served, dialed) =
-        tokio::join!(server.accept(far), connect_pinned(near, pin, vec![b"h2".to_vec()], clock.now()));
+    let (served, dialed) = tokio::join!(
+        async { server.accept(far).await.map_err(|failed| failed.cause) },
+        connect_pinned(near, pin, vec![b"h2".to_vec()], clock.now())
+    );
     match dialed {
         Ok((mut stream, manager)) => {
             let mut served = served.ok().unwrap();

@@ -72,7 +72,8 @@ impl Authority {
     fn chain_valid(&self, id: &str, key: &PrivateKey, validity: Validity) -> Vec<Vec<u8>> {
         let (identity, public_key) = (id.parse().unwrap(), key.public_key().clone());
         let plan = LeafPlan { identity, public_key, sans: Vec::new(), validity };
-        let leaf = self.issuer.sign_leaf(&plan, serial(), &self.issuer_key).unwrap();
+        let leaf =
+            self.issuer.sign_leaf(certus_pki::NodeSubject::Id, &plan, serial(), &self.issuer_key).unwrap();
         vec![leaf, self.issuer.certificate().der.clone()]
     }
 
@@ -156,7 +157,7 @@ pub(crate) type Outcome = Result<TlsStream<DuplexStream>, HandshakeError>;
 /// Connects a client to a server, and returns the result of both sides.
 pub(crate) async fn try_connect(server: &Server, client: &Client) -> (Outcome, Outcome) {
     let (near, far) = tokio::io::duplex(64 << 10);
-    tokio::join!(server.accept(far), client.connect(near))
+    tokio::join!(async { server.accept(far).await.map_err(|failed| failed.cause) }, client.connect(near))
 }
 
 /// Both ends of a connection that must succeed, after an exchange of data.

@@ -145,7 +145,7 @@ async fn a_peer_that_does_not_speak_tls_is_reported() {
         let (mut near, far) = tokio::io::duplex(1024);
         let said = async move { tokio::io::AsyncWriteExt::write_all(&mut near, bytes).await };
         let server = &server;
-        async move { tokio::join!(server.accept(far), said).0 }
+        async move { tokio::join!(async { server.accept(far).await.map_err(|failed| failed.cause) }, said).0 }
     };
     let http = rejected(speaks(b"GET / HTTP/1.1\r\n\r\n").await);
     assert_eq!((http.label(), http.explain().code), ("tls", error_code::HANDSHAKE_FAILED));
@@ -153,7 +153,7 @@ async fn a_peer_that_does_not_speak_tls_is_reported() {
     let anonymous = Publisher::new(Snapshot::new(None, one.current().bundle().clone()), clock.as_clock());
     let server = crate::fixtures::server(&anonymous, &[WEB_2]);
     let (_, far) = tokio::io::duplex(64);
-    assert_eq!(rejected(server.accept(far).await), HandshakeError::NoIdentity);
+    assert_eq!(rejected(server.accept(far).await.map_err(|failed| failed.cause)), HandshakeError::NoIdentity);
 }
 
 #[test]

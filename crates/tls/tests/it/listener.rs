@@ -61,7 +61,7 @@ impl Listener {
     /// Accepts the next QUIC client.
     pub(crate) async fn accept_quic(&self) -> Result<QuicConnection, HandshakeError> {
         let incoming = tokio::time::timeout(TIMEOUT, self.endpoint.accept()).await.unwrap().unwrap();
-        self.server.accept_quic(incoming, STREAMS).await
+        Ok(self.server.accept_quic(incoming, STREAMS).await?)
     }
 
     /// Connects a client, and returns the result of both sides.

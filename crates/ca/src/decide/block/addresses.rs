@@ -9,6 +9,7 @@ use crate::limits::ADDRESSES_MAX;
 use crate::matching::claims_of_addresses;
 use crate::plan::Abort;
 use crate::read;
+use crate::read::replay;
 use crate::record::{
     Absence, Absences, AddressClaims, Addresses, Admission, AdmissionRule, Block, BlockTarget, TokenSubject,
 };
@@ -34,7 +35,7 @@ pub(in crate::decide) fn record_addresses(
         }
     }
     change_set.put(Table::Meta, key::addresses(subject), &Addresses { subject: subject.clone(), all });
-    if !read::uses(change_set.view, Feature::StrictBlocks)? {
+    if !replay::has(change_set.view, Feature::StrictBlocks)? {
         return Ok(());
     }
     // The subject may have logged in while its address was unknown.
@@ -135,7 +136,7 @@ pub(in crate::decide) fn check_login(change_set: &ChangeSet<'_>, request: &RuleR
     let view = change_set.view;
     if let (Role::Client, Some((rule, _))) = (request.node.role, &request.rule)
         && read::admission_rule(view, rule)?.is_some_and(|record| record.rule.login.is_some())
-        && read::uses(view, Feature::StrictBlocks)?
+        && replay::has(view, Feature::StrictBlocks)?
         && let shown = read::last_shown(view, &request.subject)?.unwrap_or(AddressClaims::NONE)
         && shown != AddressClaims::ALL
         && !shown.covers(read::required_claims(view)?)

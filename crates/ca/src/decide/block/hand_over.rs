@@ -9,6 +9,7 @@ use crate::decide::{ChangeSet, block, withdraw, withdrawal_rows};
 use crate::matching::shared;
 use crate::plan::{Abort, ends_block};
 use crate::read;
+use crate::read::replay;
 use crate::record::{Block, BlockTarget, Event, LifeCycleEvent, LostId, TokenRecord, TokenSubject};
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -23,7 +24,7 @@ pub(in crate::decide) fn record(
 ) -> Result<(), Abort> {
     let view = change_set.view;
     // An approval and a manager's token for a pod let the same party join again.
-    if !ends_block(view, token, node)? || !read::uses(view, Feature::HandOver)? {
+    if !ends_block(view, token, node)? || !replay::has(view, Feature::HandOver)? {
         return Ok(());
     }
     let from = read::last_admission(view, node)?.map(|(_, admission)| admission.subject);
@@ -75,7 +76,7 @@ pub(in crate::decide) fn check_replaceable(
     };
     let (view, node) =
         (change_set.view, SpiffeId { cluster: change_set.cluster.name.clone(), role: create.role, id });
-    if read::uses(view, Feature::StrictBlocks)?
+    if replay::has(view, Feature::StrictBlocks)?
         && read::is_stolen(view, &node)?
         && read::last_admission(view, &node)?.is_some()
     {

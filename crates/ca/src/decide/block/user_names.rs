@@ -7,6 +7,7 @@ use certus_pki::{Feature, SpiffeId};
 use crate::decide::ChangeSet;
 use crate::plan::Abort;
 use crate::read;
+use crate::read::replay;
 use crate::record::{Absence, Absences, AddressClaims, LoginClient, NameSource, NodeRecord};
 use crate::store::Table;
 use crate::tables::key;
@@ -98,7 +99,7 @@ pub(in crate::decide) fn record(change_set: &mut ChangeSet<'_>, sources: &[NameS
 /// No login can tell otherwise: its account may be one without.
 pub(in crate::decide) fn keep_scopes(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     let (before, after) = (change_set.view, &change_set.after());
-    if read::address_blocks(after)?.is_empty() || !read::uses(before, Feature::StrictBlocks)? {
+    if read::address_blocks(after)?.is_empty() || !replay::has(before, Feature::StrictBlocks)? {
         return Ok(());
     }
     let mut sources = Vec::new();

@@ -9,6 +9,7 @@ use certus_pki::{
 use crate::decide::{ChangeSet, checklist, journal, withdraw};
 use crate::plan::{self, Abort, require_grant};
 use crate::read;
+use crate::read::replay;
 use crate::record::{AdoptedCert, Cause, CertRecord, IssueReason, JournalEntry, NodeRecord, Withdrawal};
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -196,11 +197,12 @@ fn with_renewals(
     revocation: &Revocation,
 ) -> Result<Vec<CertRecord>, Abort> {
     // Expired certificates show the line of renewals too, and the last two of them can renew.
-    let since = if read::uses(change_set.view, Feature::Journal)? { record.issued_at } else { change_set.at };
+    let since =
+        if replay::has(change_set.view, Feature::Journal)? { record.issued_at } else { change_set.at };
     let mut later = read::live_certs(change_set.view, &record.node, since)?;
     later.retain(|later| later.cert != record.cert && later.issued_at >= record.issued_at);
     // Within one second, the record has no order.
-    if read::uses(change_set.view, Feature::Journal)?
+    if replay::has(change_set.view, Feature::Journal)?
         && later.iter().any(|later| later.how == IssueReason::Joined && later.issued_at > record.issued_at)
         && let Some(node) = read::node(change_set.view, &record.node)?
     {
@@ -216,7 +218,7 @@ fn with_renewals(
         && !is_renewal(successor)
         && is_renewal(next)
         && (next.issued_at <= record.not_after || successor.not_after < next.issued_at)
-        && read::uses(change_set.view, Feature::Journal)?
+        && replay::has(change_set.view, Feature::Journal)?
         && read::node(change_set.view, &record.node)?
             .is_some_and(|node| node.previous != Some(successor.cert))
     {

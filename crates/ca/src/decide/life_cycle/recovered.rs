@@ -15,6 +15,7 @@ use crate::decide::block::user_names::{Unproven, add_sources};
 use crate::decide::{ChangeSet, adopt, block, checklist, journal, root_rotation, withdraw};
 use crate::plan::Abort;
 use crate::read;
+use crate::read::replay;
 use crate::record::meta::ClusterConstants;
 use crate::record::{
     AddressClaims, Block, BlockTarget, CertRecord, IssueReason, JournalEntry, NameSource, NodeRecord,
@@ -165,7 +166,7 @@ fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -
     let mut block = block.clone();
     // Her first login may have come between the restore and this entry.
     if let BlockTarget::Address(address) = &block.target
-        && read::uses(view, certus_pki::Feature::StrictBlocks)?
+        && replay::has(view, certus_pki::Feature::StrictBlocks)?
     {
         let mut found = read::subjects_with(view, address)?;
         found.retain(|subject| !block.subjects.contains(subject));

@@ -9,6 +9,7 @@ use certus_pki::{
 use crate::command::UnrecordedCert;
 use crate::decide::{ChangeSet, admit, block, checklist, genesis, incident, journal, restore, withdraw};
 use crate::plan::{self, Abort, VerifiedUnrecorded, require_grant};
+use crate::read::replay;
 use crate::read::{self, AnyToken};
 use crate::record::{
     Admission, Allowance, BlockTarget, CertOrigin, CertRecord, Hold, IssueReason, LastCommitted, NodeRecord,
@@ -152,7 +153,7 @@ pub(super) fn record_witness(
     let (view, at) = (change_set.view, change_set.at);
     // A worker's newest own receipt says by which right it has all of them.
     let mut withdrawn = std::collections::BTreeMap::new();
-    if read::uses(view, Feature::HandOver)? {
+    if replay::has(view, Feature::HandOver)? {
         let mut own: Vec<&Receipt> = receipts.iter().filter(|receipt| receipt.origin.is_own()).collect();
         own.sort_by_key(|receipt| receipt.issued_at);
         for receipt in own {
@@ -301,7 +302,7 @@ pub(super) fn revoke_chain(
     let VerifiedUnrecorded { cert, leaf, node, .. } =
         plan::unrecorded(change_set.view, change_set.at, chain)?;
     if let Some(node) = node.as_ref().filter(|node| node.role == Role::Client)
-        && read::uses(change_set.view, Feature::Journal)?
+        && replay::has(change_set.view, Feature::Journal)?
     {
         require_grant(change_set.view, by, read::grant_of(change_set.view, node)?)?;
     }

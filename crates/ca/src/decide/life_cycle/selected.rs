@@ -5,6 +5,7 @@ use certus_pki::{CertId, Change, Directive, Feature, Reason, Role, SpiffeId, Tok
 use crate::decide::service::theft;
 use crate::decide::{ChangeSet, withdraw, withdrawal_rows};
 use crate::plan::{Abort, require_grant};
+use crate::read::replay;
 use crate::read::{self, AnyToken, Holder};
 use crate::record::{
     BlockTarget, CertOrigin, NodeRecord, NodeState, Receipt, RevokedHolders, Selection, ServiceAccount,
@@ -116,7 +117,7 @@ pub(super) fn revoke_lost_holders(
     token: &TokenId,
     revoked: &RevokedHolders,
 ) -> Result<Vec<CertId>, Abort> {
-    if read::uses(change_set.view, Feature::Journal)?
+    if replay::has(change_set.view, Feature::Journal)?
         && read::journal::last_restore(change_set.view)?.is_some()
     {
         change_set.put(Table::Meta, key::revoked_holders(token), revoked);

@@ -8,6 +8,7 @@ use certus_pki::{
 use crate::command::{Settings, check_settings};
 use crate::decide::{ChangeSet, withdraw};
 use crate::plan::{Abort, check_company_names, require_grant};
+use crate::read::replay;
 use crate::read::{self, AnyToken};
 use crate::record::meta::ClusterConstants;
 use crate::record::{
@@ -161,7 +162,7 @@ pub(super) fn write_terms(
 ) -> Result<(), Abort> {
     let id = &token.id();
     if matches!(&token, AnyToken::Node(token) if token.sans != names)
-        && read::uses(change_set.view, Feature::GrantedNames)?
+        && replay::has(change_set.view, Feature::GrantedNames)?
     {
         limit_workers(change_set, id, names)?;
     }

@@ -11,6 +11,7 @@ use crate::decide::admit::{self, check_signer_outlives, parse_certificate};
 use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{self, Abort, Counted, PlannedService};
 use crate::read;
+use crate::read::replay;
 use crate::record::{ChainRoot, ServiceCert, ServiceHolder, Since};
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -159,14 +160,14 @@ fn mark_replaced(change_set: &mut ChangeSet<'_>, request: &ServiceRequest, by: C
     let mut replaced = Vec::new();
     // The pods of a service share their first name; the last name is unique to each pod.
     let is_pod = matches!(request.holder, ServiceHolder::Pod { .. });
-    if change_set.has_life_cycle() {
+    if replay::has_life_cycle(&change_set.cluster) {
         replaced.extend(series::append(change_set, request, by)?);
     } else if let Some(name) = if is_pod { request.names.last() } else { request.names.first() } {
         let last = read::find_service_certs(change_set.view, &name.to_string(), 1)?.pop();
         replaced.extend(last.filter(is_same_set));
     }
     let named = request.replaces.map(|id| read::service_cert(change_set.view, &id)).transpose()?.flatten();
-    if let Some(named) = named.as_ref().filter(|_| change_set.has_life_cycle()) {
+    if let Some(named) = named.as_ref().filter(|_| replay::has_life_cycle(&change_set.cluster)) {
         change_set.put(Table::Meta, key::service_successor(&named.cert), &by);
     }
     replaced.extend(named);

@@ -14,6 +14,7 @@ use crate::decide::ChangeSet;
 use crate::limits::PROOF_ERROR_BYTES_MAX;
 use crate::plan::{Abort, charge, open_account};
 use crate::read;
+use crate::read::replay;
 use crate::record::{
     AccountId, AuthorizationId, AuthorizationOutcome, FailedProof, NameProof, OrderId, ServiceEvent,
 };
@@ -50,7 +51,7 @@ pub(super) fn record_authorization(
     by: &SpiffeId,
 ) -> Result<ServiceReply, Abort> {
     change_set.require_manager(by)?;
-    if !change_set.has_life_cycle() {
+    if !replay::has_life_cycle(&change_set.cluster) {
         let feature = Feature::LifeCycle.name().to_owned();
         return Err(Refusal::FeatureUnknown { node: by.clone(), feature }.into());
     }

@@ -1,8 +1,8 @@
 //! Changes of one record that reach the log at the same time.
 
-use certus_pki::{Feature, Grant, KeyType, Lifetime, Role, TokenId};
+use certus_pki::{Grant, KeyType, Lifetime, Role, TokenId};
 
-use super::rules::{rule, use_feature};
+use super::rules::rule;
 use crate::format::{decode_logged, encode_for_log};
 use crate::tests::{World, id, operator, secret};
 use crate::{
@@ -12,12 +12,6 @@ use crate::{
 
 const HOUR: Lifetime = Lifetime::from_hours(1);
 const DAY: Lifetime = Lifetime::from_hours(24);
-
-fn world() -> World {
-    let mut world = World::initialised();
-    Feature::KNOWN.iter().for_each(|feature| use_feature(&mut world, *feature));
-    world
-}
 
 /// Applies the amendment as the log has it.
 fn amend(world: &mut World, amendment: Amendment) -> Result<Reply, Refusal> {
@@ -53,7 +47,7 @@ fn an_amendment_keeps_what_it_does_not_name() {
         terms(None, Some(Some(DAY)), &[], &["old.internal"]),
     ];
     for _ in 0..2 {
-        let mut world = world();
+        let mut world = World::initialised();
         world.create(CreateToken { sans: vec!["old.internal".parse().unwrap()], ..world.token(1) }).unwrap();
         for amendment in &amendments {
             amend(&mut world, amendment.clone()).unwrap();
@@ -73,7 +67,7 @@ fn an_amendment_keeps_what_it_does_not_name() {
 
 #[test]
 fn a_rule_that_has_changed_since_it_was_read_is_not_replaced() {
-    let mut world = world();
+    let mut world = World::initialised();
     let first = rule("vms", Role::Worker, Grant::None);
     world
         .apply(&LifeCycleCommand::SetRule { rule: first.clone(), replace: false, by: operator() }.into())

@@ -23,14 +23,14 @@ fn a_record_has_the_address_of_the_request() {
     create_from(from).unwrap_err();
     create_from(None).unwrap_err();
     let records = records(&world);
-    let [genesis, created, refused, without] = &records[..] else { panic!("{records:#?}") };
+    let [genesis, .., created, refused, without] = &records[..] else { panic!("{records:#?}") };
     assert_eq!((genesis.from, created.from, refused.from, without.from), (None, from, from, None));
     assert_eq!((&created.by, created.refused), (&Some(operator()), None));
     assert!(refused.refused.is_some());
     for pair in records.windows(2) {
         assert_eq!(pair[1].previous, audit_hash(&pair[0]));
     }
-    assert_eq!(audit_end(&world.store).unwrap(), Some((4, audit_hash(without))));
+    assert_eq!(audit_end(&world.store).unwrap(), Some((records.len() as u64, audit_hash(without))));
 }
 
 /// So a manager can record the refusal of a renewal that it did not sign.

@@ -1,22 +1,13 @@
 //! The cluster's time goes back on an admin's word: nothing that has expired or was withdrawn returns.
 
-use certus_pki::{Feature, Lifetime, SpiffeId, UnixTime};
+use certus_pki::{Lifetime, SpiffeId, UnixTime};
 
 use super::rules;
 use crate::read::{earliest_record_of, had_expired};
 use crate::tests::{START, World, key, manager, operator};
-use crate::{Command, LifeCycleCommand, Refusal, Reply, Target, bundle};
+use crate::{LifeCycleCommand, Refusal, Reply, Target, bundle};
 
 const DAY: Lifetime = Lifetime::from_days(1);
-
-fn world() -> World {
-    let mut world = World::initialised();
-    for feature in [Feature::LifeCycle, Feature::Checklist, Feature::TimeCorrection] {
-        let (feature, by) = (feature.to_string(), manager("m1"));
-        world.apply(&Command::UseFeature { feature, members: vec![1], by }).unwrap();
-    }
-    world
-}
 
 /// Makes a change with a clock that is ahead.
 fn write_ahead(world: &mut World, days: u32) {
@@ -31,7 +22,7 @@ fn set_back(world: &mut World, to: UnixTime, by: SpiffeId) -> Result<Reply, Refu
 
 #[test]
 fn i5_tokens_that_had_expired_stay_closed_and_the_others_work() {
-    let mut world = world();
+    let mut world = World::initialised();
     world.create(world.token(1)).unwrap();
     world.create(crate::CreateToken { ttl: Lifetime::from_days(20), ..world.token(2) }).unwrap();
     write_ahead(&mut world, 10);
@@ -46,7 +37,7 @@ fn i5_tokens_that_had_expired_stay_closed_and_the_others_work() {
 
 #[test]
 fn i10_a_node_that_was_revoked_when_it_seemed_to_have_expired_stays_out() {
-    let mut world = world();
+    let mut world = World::initialised();
     let (stolen, other) = (world.worker(1, "web-1"), world.worker(2, "web-2"));
     write_ahead(&mut world, 100);
     world.revoke(Target::Node(stolen.identity.clone())).unwrap();
@@ -61,7 +52,7 @@ fn i10_a_node_that_was_revoked_when_it_seemed_to_have_expired_stays_out() {
 
 #[test]
 fn only_admins_and_managers_set_the_time_back_and_not_to_before_the_cluster() {
-    let mut world = world();
+    let mut world = World::initialised();
     let node = world.worker(1, "web-1");
     write_ahead(&mut world, 10);
     let ahead = world.now;
@@ -74,7 +65,7 @@ fn only_admins_and_managers_set_the_time_back_and_not_to_before_the_cluster() {
 
 #[test]
 fn setting_the_time_back_hides_no_change_and_renews_no_foreign_token() {
-    let mut world = world();
+    let mut world = World::initialised();
     write_ahead(&mut world, 10);
     let day = |number| START.plus(Lifetime::from_days(number));
     set_back(&mut world, day(2), manager("m1")).unwrap();
@@ -88,7 +79,7 @@ fn setting_the_time_back_hides_no_change_and_renews_no_foreign_token() {
 
 #[test]
 fn no_list_has_a_revocation_date_from_the_future() {
-    let mut world = world();
+    let mut world = World::initialised();
     let stolen = world.worker(1, "web-1");
     write_ahead(&mut world, 10);
     world.revoke(Target::Node(stolen.identity)).unwrap();

@@ -12,7 +12,7 @@ fn use_feature(world: &mut World, members: &[u64]) -> Result<Reply, Refusal> {
 
 #[test]
 fn a_feature_is_used_only_after_every_manager_supports_it() {
-    let mut world = World::initialised();
+    let mut world = World::without_features();
     world.second_manager(1);
     // The second manager joined after the others were asked.
     let refused = use_feature(&mut world, &[1]).unwrap_err();
@@ -32,7 +32,7 @@ fn a_feature_is_used_only_after_every_manager_supports_it() {
 
 #[test]
 fn a_manager_without_the_features_in_use_is_refused() {
-    let mut world = World::initialised();
+    let mut world = World::without_features();
     world
         .apply(&Command::SetManagerAddress { node: manager("m1"), address: "m1.internal:7443".into() })
         .unwrap();

@@ -1,14 +1,12 @@
 //! What a token keeps of the node that it replaces.
 
-use certus_pki::{Feature, Grant, Lifetime, Role, San, SpiffeId, TokenId};
+use certus_pki::{Grant, Lifetime, Role, San, SpiffeId, TokenId};
 
-use super::rules::use_feature;
 use crate::tests::{World, id, identity, key, operator, secret, worker};
 use crate::{Command, CreateToken, Inheritance, LifeCycleCommand, Target, Terms, inheritance};
 
 fn world() -> World {
     let mut world = World::initialised();
-    Feature::KNOWN.iter().for_each(|feature| use_feature(&mut world, *feature));
     world.admin(1, "ann");
     world
 }

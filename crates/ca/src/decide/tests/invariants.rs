@@ -138,7 +138,7 @@ fn token_ask(world: &World, token: u8, node: u8, key: &PrivateKey) -> crate::Joi
 fn against_the_plan(world: &mut World, identity: SpiffeId, key: &PrivateKey) -> Vec<u8> {
     let plan = settings().plan(identity, certus_pki::Signer::public_key(key).clone(), Vec::new(), world.now);
     let serial = world.serial();
-    world.issuer.sign_leaf(&plan, serial, &world.issuer_key).unwrap()
+    world.issuer.sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial, &world.issuer_key).unwrap()
 }
 
 fn revoke(target: Target) -> Command {

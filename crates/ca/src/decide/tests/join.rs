@@ -219,7 +219,10 @@ fn a_certificate_that_differs_from_its_plan_is_refused() {
         let mut plan = plan.clone();
         change(&mut plan);
         let serial = world.serial();
-        let der = world.issuer.sign_leaf(&plan, serial, &world.issuer_key).unwrap();
+        let der = world
+            .issuer
+            .sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial, &world.issuer_key)
+            .unwrap();
         world.apply(&Command::Admit { request: request.clone(), planned_at, der }).unwrap_err()
     };
     let wrong = [
@@ -234,7 +237,10 @@ fn a_certificate_that_differs_from_its_plan_is_refused() {
     }
     let mut foreign = World::empty();
     let serial = foreign.serial();
-    let der = foreign.issuer.sign_leaf(&plan, serial, &foreign.issuer_key).unwrap();
+    let der = foreign
+        .issuer
+        .sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial, &foreign.issuer_key)
+        .unwrap();
     let refusal = world.apply(&Command::Admit { request: request.clone(), planned_at, der }).unwrap_err();
     assert!(matches!(refusal, Refusal::IssuerNotActive { .. }), "{refusal:?}");
     assert_eq!(world.store, state);
@@ -286,7 +292,10 @@ fn i5_serials_never_repeat() {
         panic!()
     };
     let sign = |world: &World, serial: Serial| {
-        let der = world.issuer.sign_leaf(&plan, serial, &world.issuer_key).unwrap();
+        let der = world
+            .issuer
+            .sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial, &world.issuer_key)
+            .unwrap();
         Command::Admit { request: request.clone(), planned_at: world.now, der }
     };
     let command = sign(&world, held.cert.serial);

@@ -71,7 +71,7 @@ fn a_registered_manager_has_a_number_and_an_accepted_issuer() {
     // Registered again with an empty log: the old number is not reused.
     let (another, _) = world.fresh_issuer("m2");
     let registration = world.registration("m2", &another);
-    let reply = world.apply(&Command::RegisterManager(registration)).unwrap();
+    let reply = world.register(registration).unwrap();
     assert!(matches!(reply, Reply::ManagerRegistered { member: 3, .. }), "{reply:?}");
     assert_eq!(present(&world).iter().map(|manager| manager.member).collect::<Vec<_>>(), [1, 3]);
 }
@@ -83,12 +83,12 @@ fn registration_needs_a_manager_and_a_valid_issuer() {
     world.worker(2, "m3");
     let (issuer, _) = world.fresh_issuer("m3");
     let registration = crate::RegisterManager { node: worker("m3"), ..world.registration("m2", &issuer) };
-    let refused = world.apply(&Command::RegisterManager(registration)).unwrap_err();
+    let refused = world.register(registration).unwrap_err();
     assert!(matches!(refused, Refusal::NotAManager { .. }), "{refused:?}");
 
     let foreign = World::empty();
     let registration = world.registration("m2", &foreign.issuer);
-    let refused = world.apply(&Command::RegisterManager(registration)).unwrap_err();
+    let refused = world.register(registration).unwrap_err();
     assert!(matches!(refused, Refusal::PlanMismatch { .. }), "{refused:?}");
 }
 
@@ -116,7 +116,7 @@ fn i10_a_removed_manager_can_neither_renew_nor_sign_nor_return() {
         panic!()
     };
     let serial = world.serial();
-    let der = issuer.sign_leaf(&plan, serial, &issuer_key).unwrap();
+    let der = issuer.sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial, &issuer_key).unwrap();
     let refused = world.apply(&Command::Admit { request, planned_at: world.now, der }).unwrap_err();
     assert!(matches!(refused, Refusal::IssuerNotActive { .. }), "{refused:?}");
     let bundle = read::bundle(&world.store).unwrap().unwrap();

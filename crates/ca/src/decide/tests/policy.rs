@@ -27,20 +27,18 @@ fn renewed_after(world: &mut World, token: u8, name: &str, late: Lifetime) -> Re
 
 #[test]
 fn a_worker_renews_for_some_time_after_its_certificate_expired() {
-    let mut world = World::initialised();
+    let mut world = World::without_features();
     let day = Lifetime::from_days(1);
     let refused = renewed_after(&mut world, 1, "web-1", day).unwrap_err();
     assert_eq!(refused.explain().code, error_code::RENEWAL_BARRED, "older managers would refuse it");
 
     let mut world = World::initialised();
-    use_policies(&mut world);
     renewed_after(&mut world, 1, "web-1", day).unwrap();
     let last = audit(&world.store, None, 100).unwrap().items.pop().unwrap();
     assert!(matches!(last.event, Event::RenewedAfterExpiry { .. }), "{:?}", last.event);
     assert!(renewed_after(&mut world, 2, "web-2", Lifetime::from_days(31)).is_err());
 
     let mut world = World::initialised();
-    use_policies(&mut world);
     world.apply(&set(Lifetime::from_secs(0), None)).unwrap();
     assert!(renewed_after(&mut world, 1, "web-1", day).is_err(), "an operator has to approve it");
 }
@@ -114,7 +112,7 @@ fn client(world: &mut World, number: u8, name: &str) -> Result<(), Refusal> {
 
 #[test]
 fn an_operator_is_not_replaced_by_one_who_may_do_less() {
-    let mut world = World::initialised();
+    let mut world = World::without_features();
     let (ann, bob) = (identity(Role::Client, "ann"), identity(Role::Client, "bob"));
     for (number, name) in [(1, "ann"), (2, "bob")] {
         let create = CreateToken { role: Role::Client, grant: Grant::Operate, ..world.token(number) };
@@ -148,7 +146,7 @@ fn an_operator_is_not_replaced_by_one_who_may_do_less() {
 
 #[test]
 fn nodes_that_the_policy_removed_can_be_left_out_of_lists() {
-    let mut world = World::initialised();
+    let mut world = World::without_features();
     let revoke = |node: &str, by| {
         let (target, reason) = (Target::Node(worker(node)), Reason::CessationOfOperation);
         Command::Revoke { target, reason, by }

@@ -83,6 +83,7 @@ fn a_renewal_needs_the_nodes_own_valid_certificate_and_a_new_key() {
     assert!(matches!(why(world.renew(&held.node, second.cert, &key())), RenewalDenied::CertRevoked { .. }));
 
     world.wait(defaults::LEAF_LIFETIME);
+    world.wait(Lifetime::from_days(30));
     world.renew(&one.identity, one.cert, &key()).unwrap();
     world.wait(Lifetime::from_secs(1));
     assert!(matches!(
@@ -110,12 +111,12 @@ fn two_concurrent_renewals_are_both_recorded() {
 
 /// A manager that was off for longer than its certificate's lifetime must be able to return by itself.
 #[test]
-fn a_manager_can_renew_with_an_expired_certificate_and_a_worker_cannot() {
+fn a_manager_can_renew_long_after_its_certificate_expired_and_a_worker_cannot() {
     let mut world = World::initialised();
     let node = world.worker(1, "web-1");
     let manager = identity(Role::Manager, "m1");
     let from = crate::latest_cert(&world.store, &manager).unwrap().unwrap().cert;
-    world.wait(Lifetime::from_days(91));
+    world.wait(Lifetime::from_days(121));
     let late = world.renew(&node.identity, node.cert, &key());
     assert!(matches!(late, Err(Refusal::RenewalRefused { why: RenewalDenied::CertExpired { .. }, .. })));
     let second_reply = world.renew(&manager, from, &key()).unwrap();

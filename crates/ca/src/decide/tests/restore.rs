@@ -55,7 +55,9 @@ fn watchers_of_another_generation_get_the_bundle_and_then_changes() {
     let held = world.worker(1, "web-1");
     world.direct(&held.identity).unwrap();
     let before = epoch(&world.store).unwrap();
-    let now = restore(&mut world);
+    let restored = restore(&mut world);
+    let now = epoch(&world.store).unwrap();
+    assert_eq!(now.generation, restored.generation);
     for since in [Epoch::default(), before, Epoch { revision: u64::MAX, ..before }] {
         assert_eq!(deltas_since(&world.store, since, 10).unwrap(), Deltas::TooOld);
     }

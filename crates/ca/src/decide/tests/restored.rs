@@ -26,7 +26,7 @@ fn chain(
 ) -> (CertId, Vec<Vec<u8>>) {
     let plan = settings().plan(node, key().public_key().clone(), Vec::new(), world.now);
     let serial = world.serial();
-    let leaf = issuer.sign_leaf(&plan, serial, issuer_key).unwrap();
+    let leaf = issuer.sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial, issuer_key).unwrap();
     (CertId { issuer: issuer.key_hash(), serial }, vec![leaf, issuer.certificate().der.clone()])
 }
 

@@ -5,7 +5,7 @@ use certus_pki::{Change, Directive, Epoch, Lifetime, Reason, Role, error_code};
 use crate::tests::{World, id, identity, key, operator, settings, worker};
 use crate::{
     Command, CreateToken, Deltas, Refusal, RenewalDenied, Reply, Target, bundle, deltas_since, due, epoch,
-    latest_cert, node, outdated_tokens, revision, tokens_before_revocation,
+    latest_cert, revision,
 };
 
 #[test]
@@ -91,7 +91,7 @@ fn i10_revoked_nodes_cannot_renew_or_join() {
     // The same token with the same key, the same token with a new key, and the same key under another id.
     for (name, key) in [("web-1", &mine), ("web-1", &key()), ("web-2", &mine)] {
         let refusal = world.join(1, name, key).unwrap_err();
-        assert!(denied(&refusal), "{refusal:?}");
+        assert!(matches!(refusal, Refusal::TokenRevoked { .. }), "{refusal:?}");
     }
     // With a token for the id, the node can join with another key.
     let mut create = world.token(2);
@@ -117,19 +117,12 @@ fn i10_a_token_created_before_the_revocation_does_not_admit_the_node_again() {
     }
     world.wait(Lifetime::from_secs(1));
     world.revoke(Target::Node(held.identity.clone())).unwrap();
-    let record = node(&world.store, &held.identity).unwrap().unwrap();
-    let old = tokens_before_revocation(&world.store, &record, world.now).unwrap();
-    assert_eq!(old.len(), 1, "the token of another node is kept");
-    assert_eq!(outdated_tokens(&world.store, world.now).unwrap(), old);
     let refused = world.join(2, "web-1", &key()).unwrap_err();
     assert!(matches!(refused, Refusal::TokenRevoked { at, .. } if at == world.now), "{refused:?}");
 
     // A token created afterwards, even in the same second, admits the node; then the old one is useless.
     let create = named(&world, 4, "web-1");
     world.create(create).unwrap();
-    assert_eq!(outdated_tokens(&world.store, world.now).unwrap(), old);
-    let revoke_token = Command::RevokeToken { token: old[0], by: operator() };
-    world.apply(&revoke_token).unwrap();
     world.join(4, "web-1", &key()).unwrap();
     assert!(matches!(world.join(2, "web-1", &key()), Err(Refusal::TokenRevoked { .. })));
     world.join(3, "web-2", &key()).unwrap();
@@ -138,7 +131,7 @@ fn i10_a_token_created_before_the_revocation_does_not_admit_the_node_again() {
 /// Older versions did not check this and admitted such nodes; their logs must lead to the same state.
 #[test]
 fn i2_log_entries_are_applied_even_if_they_would_not_be_planned_today() {
-    let mut world = World::initialised();
+    let mut world = World::without_features();
     let held = world.worker(1, "web-1");
     let create = world.token(2);
     world.create(CreateToken { id: Some(id("web-1")), replace: true, ..create }).unwrap();

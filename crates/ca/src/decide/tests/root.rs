@@ -52,6 +52,6 @@ fn i8_a_refused_root_command_writes_only_an_audit_record() {
     assert_eq!(refused[0], Refusal::RootNotActive { actual: foreign });
     assert!(matches!(refused[1], Refusal::NotPermitted { .. }));
     assert_eq!(root(&world.store, &key).unwrap(), before);
-    let page = audit(&world.store, None::<&Cursor>, 10).unwrap();
+    let page = audit(&world.store, None::<&Cursor>, 100).unwrap();
     assert_eq!(page.items.iter().filter(|record| record.refused.is_some()).count(), 2);
 }

@@ -44,7 +44,7 @@ pub(super) fn use_feature(world: &mut World, feature: Feature) {
 }
 
 pub(super) fn world_with(has: impl Fn(&Feature) -> bool) -> World {
-    let mut world = World::initialised();
+    let mut world = World::without_features();
     Feature::KNOWN.iter().copied().filter(has).for_each(|feature| use_feature(&mut world, feature));
     set(&mut world, rule("vms", Role::Worker, Grant::None));
     set(&mut world, rule("pods", Role::Worker, Grant::None));
@@ -75,7 +75,10 @@ pub(super) fn request(world: &World, rule: &str, name: &str) -> RuleRequest {
 pub(super) fn sign(world: &World, request: &RuleRequest) -> Result<Vec<u8>, Refusal> {
     let serial = Serial::from_random(*request.public_key.hash().as_bytes().first_chunk().unwrap());
     Ok(match crate::plan_by_rule(&world.store, world.now, request).unwrap()? {
-        IssueDecision::New(plan) => world.issuer.sign_leaf(&plan, serial, &world.issuer_key).unwrap(),
+        IssueDecision::New(plan) => world
+            .issuer
+            .sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial, &world.issuer_key)
+            .unwrap(),
         IssueDecision::Existing { der } => der,
     })
 }

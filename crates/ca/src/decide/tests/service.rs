@@ -6,7 +6,8 @@ mod programs;
 mod token_options;
 
 use certus_pki::{
-    Certificate, Issuer, Lifetime, PrivateKey, Reason, San, Signer, Subject, TokenId, Validity, defaults,
+    Certificate, Feature, Issuer, Lifetime, PrivateKey, Reason, San, Signer, Subject, TokenId, Validity,
+    defaults,
 };
 
 use crate::store::{Table, View};
@@ -37,7 +38,22 @@ fn order(number: u8) -> OrderId {
 
 impl Services {
     fn new() -> Services {
-        let mut world = World::initialised();
+        Services::of(World::initialised())
+    }
+
+    /// A cluster with these features only: for tests of replay.
+    fn with_features(features: &[Feature]) -> Services {
+        let mut services = Services::of(World::without_features());
+        services.world.use_features(features);
+        services
+    }
+
+    /// A cluster with or without the feature `granted-names`.
+    fn granting_names(has_feature: bool) -> Services {
+        if has_feature { Services::new() } else { Services::with_features(&[Feature::LifeCycle]) }
+    }
+
+    fn of(mut world: World) -> Services {
         let (issuer_key, serial) = (key(), world.serial());
         let validity = Validity::starting(world.now, defaults::ISSUER_LIFETIME);
         let subject = Subject::common_name("prod services m1").unwrap();
@@ -54,11 +70,6 @@ impl Services {
             Reply::Service(reply) => Ok(reply),
             other => panic!("{other:?}"),
         }
-    }
-
-    fn use_granted_names(&mut self) {
-        let feature = certus_pki::Feature::GrantedNames.to_string();
-        self.world.apply(&Command::UseFeature { feature, members: Vec::new(), by: manager("m1") }).unwrap();
     }
 
     /// Creates a token for names below `apps.internal`, and one account.
@@ -355,8 +366,8 @@ fn i6_an_account_has_a_limited_number_of_records_a_day() {
 }
 
 #[test]
-fn after_a_restore_accounts_stay_and_tokens_admit_no_more() {
-    let mut services = Services::new();
+fn i2_after_a_restore_of_an_earlier_version_accounts_stay_and_tokens_admit_no_more() {
+    let mut services = Services::with_features(&[]);
     let account = services.account(true);
     let create = CreateServiceToken {
         token: TokenId::from_bytes([2; 6]),

@@ -10,7 +10,7 @@ use crate::{
 };
 
 fn upgraded() -> World {
-    let mut world = World::initialised();
+    let mut world = World::without_features();
     use_all_features(&mut world, &[]);
     world
 }
@@ -27,7 +27,7 @@ fn add_role(world: &mut World) {
 
 #[test]
 fn only_a_node_that_has_a_bare_id_keeps_it() {
-    let mut world = World::initialised();
+    let mut world = World::without_features();
     world.worker(1, "web-1");
     let forms =
         |world: &World| ["web-1", "db.internal"].map(|id| subject_of(&world.store, &worker(id)).unwrap());
@@ -41,7 +41,7 @@ fn only_a_node_that_has_a_bare_id_keeps_it() {
     let Ok(IssueDecision::New(plan)) = plan_join(&world.store, world.now, &request).unwrap() else {
         panic!()
     };
-    let der = world.issuer.sign_leaf_as(with_role, &plan, serial, &world.issuer_key).unwrap();
+    let der = world.issuer.sign_leaf(with_role, &plan, serial, &world.issuer_key).unwrap();
     world.apply(&Command::Admit { request, planned_at: world.now, der }).unwrap();
     world.replacement(3, "web-1");
     assert_eq!(forms(&world), [bare, with_role], "a join and a replacement change nothing");
@@ -82,7 +82,8 @@ fn a_bare_id_is_recorded_only_if_it_can_have_been_signed_before_the_change() {
         let (request, serial) = (world.request(token, id, &key()), world.serial());
         let planned = plan_join(&world.store, world.now, &request).unwrap();
         let Ok(IssueDecision::New(plan)) = planned else { panic!("{planned:?}") };
-        let der = world.issuer.sign_leaf(&plan, serial, &world.issuer_key).unwrap();
+        let der =
+            world.issuer.sign_leaf(certus_pki::NodeSubject::Id, &plan, serial, &world.issuer_key).unwrap();
         world.apply(&Command::Admit { request, planned_at: world.now, der })
     };
     add_role(&mut world);
@@ -96,7 +97,7 @@ fn a_bare_id_is_recorded_only_if_it_can_have_been_signed_before_the_change() {
 
 #[test]
 fn a_bare_id_stays_listed_if_the_crl_of_its_removed_manager_cannot_take_the_revocation() {
-    let mut world = World::initialised();
+    let mut world = World::without_features();
     world.second_manager(3);
     use_all_features(&mut world, &[1, 2]);
     let [early, late] = [(1, "early"), (2, "postgres")].map(|(token, id)| world.worker(token, id));

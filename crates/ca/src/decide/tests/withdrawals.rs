@@ -36,7 +36,7 @@ fn unblock(target: BlockTarget, by: SpiffeId) -> LifeCycleCommand {
 }
 
 fn blocks(world: &World) -> Vec<String> {
-    let page = read::blocks(&world.store, None, 100, world.now).unwrap();
+    let page = read::blocks(&world.store, None, 100).unwrap();
     page.items.iter().map(|block| format!("{} by {}", block.target, block.by.id)).collect()
 }
 
@@ -215,7 +215,6 @@ fn a_confirmation_brings_back_only_what_its_incident_has_suspended() {
         steal_ann(&mut world);
         let second = world.now;
         steal_manager(&mut world);
-        assert_eq!(read::has_mixed_suspensions(&world.store).unwrap(), is_upgraded);
         use_feature(&mut world, Feature::Withdrawals);
         let effects = run(&mut world, confirm(second, &[], operator())).unwrap();
         assert_eq!(names(&effects, Subject::AdmissionRule, Outcome::Confirmed), ["pods", "staff", "vms"]);
@@ -343,7 +342,6 @@ fn the_revoked_nodes_of_earlier_versions_become_blocks() {
             .unwrap();
     }
     let expected = ["worker/vm by ann", "worker/web by operator"];
-    assert_eq!(blocks(&world), expected);
     use_feature(&mut world, Feature::Withdrawals);
     assert_eq!(blocks(&world), expected);
     assert!(is_blocked(join(&mut world, "vms", "vm")));

@@ -4,6 +4,7 @@ use certus_pki::{Certificate, Change, Sha256};
 
 use crate::decide::ChangeSet;
 use crate::plan::Abort;
+use crate::read::replay;
 use crate::read::{self, IssuerPurpose, IssuerView};
 use crate::record::{IssuerCert, IssuerEnd, IssuerRecord, ServiceIssuer};
 use crate::store::Table;
@@ -61,7 +62,7 @@ pub(in crate::decide) fn issuer(
 
 /// Records a certificate of an issuer, so that the root's CRL can list it when the issuer ends.
 pub(in crate::decide) fn remember_issuer_cert(change_set: &mut ChangeSet<'_>, certificate: &Certificate) {
-    if change_set.has_life_cycle() {
+    if replay::has_life_cycle(&change_set.cluster) {
         let row = key::issuer_cert(&certificate.key_hash(), &certificate.serial);
         change_set.put(Table::Meta, row, &IssuerCert::of(certificate));
     }

@@ -51,3 +51,12 @@ fn the_encodings_have_not_changed() {
     .concat();
     assert!(today == GOLDEN, "features.hex would now be:\n{today}");
 }
+
+#[test]
+fn each_feature_after_the_baseline_has_its_version_of_the_row() {
+    use crate::format::Document;
+    let version =
+        |features| FeaturesInUse { names: certus_pki::Features::own_names()[..features].to_vec() }.version();
+    assert_eq!([2, 27, 28].map(version), [1, 2, 3]);
+    assert_eq!(version(certus_pki::Feature::KNOWN.len()), FeaturesInUse::VERSION);
+}

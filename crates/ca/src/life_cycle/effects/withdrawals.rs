@@ -8,6 +8,7 @@ use super::{Comparison, Suspects};
 use crate::command::{Command, LifeCycleCommand, ServiceCommand};
 use crate::life_cycle::report::{Outcome, Subject};
 use crate::matching::shared;
+use crate::read::replay;
 use crate::read::{self, Credential};
 use crate::record::{AdmissionRule, Block, BlockTarget, Event, LifeCycleEvent, Suspendable};
 use crate::store::{StoreError, Table, View};
@@ -84,10 +85,9 @@ impl Comparison<'_> {
 
     pub(super) fn blocks(&mut self, suspects: &Suspects) -> Result<(), StoreError> {
         let mut remaining = BTreeMap::new();
-        // A dry run may include the upgrade, which only writes down the blocks that hold already.
-        let is_upgrade =
-            read::uses(self.before, Feature::Withdrawals)? != read::uses(self.after, Feature::Withdrawals)?;
-        let implied = if is_upgrade { read::implied_blocks(self.before, self.now)? } else { Vec::new() };
+        // A dry run may include the migration, which only writes down the blocks that hold already.
+        let is_migrated = replay::has(self.before, Feature::Withdrawals)?;
+        let implied = if is_migrated { Vec::new() } else { read::implied_blocks(self.before, self.now)? };
         for (row, is) in self.after.written(Table::Meta, META_BLOCK) {
             let was = self.before.get(Table::Meta, row)?;
             if let Some(is) = is {
@@ -163,9 +163,7 @@ impl Comparison<'_> {
 
     /// Reports the blocks that an intruder may have ended.
     fn ended_by_intruder(&mut self, suspects: &Suspects) -> Result<(), StoreError> {
-        if (suspects.since.is_none() && !suspects.is_compromise)
-            || !read::uses(self.before, Feature::Withdrawals)?
-        {
+        if suspects.since.is_none() && !suspects.is_compromise {
             return Ok(());
         }
         let mut ended = BTreeMap::new();

@@ -202,7 +202,7 @@ impl Cluster {
             Door::Join(_, n) | Door::Rule(n) | Door::Renewal(n, _) => {
                 let Some((IssueDecision::New(plan), command)) = self.plan_node(door, key) else { return };
                 let ca = &manager.for_nodes;
-                let der = ca.issuer.sign_leaf(&plan, serial, &*ca.key).unwrap();
+                let der = ca.issuer.sign_leaf(certus_pki::NodeSubject::Id, &plan, serial, &*ca.key).unwrap();
                 let command = command(der.clone());
                 let cert = CertId { issuer: ca.issuer.key_hash(), serial };
                 self.ledger.came_back.insert(node_name(n));

@@ -419,7 +419,7 @@ impl Cluster {
         let planned = certus_ca::plan_join(&self.world.store, planned_at, &request).unwrap().unwrap();
         let IssueDecision::New(plan) = planned else { panic!("the key is new") };
         let (ca, serial) = (self.world.managers[0].for_nodes.clone(), self.world.serial());
-        let der = ca.issuer.sign_leaf(&plan, serial, &*ca.key).unwrap();
+        let der = ca.issuer.sign_leaf(certus_pki::NodeSubject::Id, &plan, serial, &*ca.key).unwrap();
         self.apply(Command::Admit { request, planned_at, der }).unwrap();
         node
     }

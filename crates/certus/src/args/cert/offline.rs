@@ -150,7 +150,7 @@ pub(crate) struct Sign {
     #[command(flatten)]
     pub(crate) names: SanArgs,
     /// Copy the request's names if each matches one of these: web.example.com, *.example.com, 10.0.0.0/8
-    #[arg(long, alias = "allow", value_name = "NAMES,…", value_delimiter = ',', conflicts_with_all = ["san", "dns", "ip"])]
+    #[arg(long, value_name = "NAMES,…", value_delimiter = ',', conflicts_with_all = ["san", "dns", "ip"])]
     pub(crate) allow_name: Vec<NamePattern>,
     /// Let the cluster sign instead of a CA in files; --lifetime may be up to a year
     #[arg(long, conflicts_with_all = ["ca_key", "passphrase_file", "crl_url"])]

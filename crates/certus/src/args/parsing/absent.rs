@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use certus_pki::{Diagnostic, error_code};
 
 /// The first words of an unsupported command, and the hint.
-const COMMANDS: [(&[&str], &str); 21] = [
+const COMMANDS: [(&[&str], &str); 23] = [
     (&["join"], JOIN),
     (&["cluster", "join"], JOIN),
     (&["node", "join"], JOIN),
@@ -16,6 +16,8 @@ const COMMANDS: [(&[&str], &str); 21] = [
     ),
     (&["ca", "renew"], "run `certus cert renew` with a CA in files; nodes of a cluster renew by themselves"),
     (&["ca", "certificate"], "run `certus cert issue`"),
+    (&["ca", "revoke"], "run `certus cert revoke`"),
+    (&["cluster", "operator"], "run `certus cluster operators`, or `certus cluster operators create`"),
     (&["ca", "gencrl"], "run `certus ca crl`"),
     (&["ca", "bootstrap"], "run `certus login`, or `certus trust install` to trust a root"),
     (&["ca", "health"], "run `certus cluster status` or `certus doctor`"),

@@ -26,7 +26,6 @@ pub(crate) const ALIASES: &[Alias] = &[
     unlisted(["ca", "create-server-cert"], &["cert", "issue", "--role", "server"]),
     unlisted(["ca", "create-client-cert"], &["cert", "issue", "--role", "client"]),
     unlisted(["ca", "sign"], &["cert", "sign"]),
-    unlisted(["ca", "revoke"], &["cert", "revoke"]),
     unlisted(["ca", "check-expiry"], &["cert", "check"]),
     unlisted(["cert", "needs-renewal"], &["cert", "check", "--due"]),
 ];

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::{Arg, Command};
 
 /// Options with about the same meaning. A letter is a short option.
-const OPTIONS: [&str; 24] = [
+const OPTIONS: [&str; 26] = [
     "output output-dir out o out-dir outdir out-file output-file dir directory file",
     "lifetime leaf-lifetime ttl days duration validity valid-for not-after expiry expires expires-in",
     "expiring within days expires expires-in soon",
@@ -30,6 +30,8 @@ const OPTIONS: [&str; 24] = [
     "role type kind operator profile",
     "grant scope permission",
     "subject subj dn",
+    "ca-lifetime ca-days",
+    "allow-name allow",
 ];
 
 /// Commands with about the same meaning.

@@ -66,27 +66,6 @@ fn follows(rules: &[(&str, &[&str])], name: &str, aliases: &[&str]) -> bool {
 }
 
 #[test]
-fn released_commands_and_options_are_accepted() {
-    let mut tree = commands_and_aliases();
-    tree.build();
-    let mut missing = Vec::new();
-    for line in include_str!("released.txt").lines().filter(|line| !line.starts_with('#')) {
-        let (path, options) = line.split_once(':').unwrap();
-        let command = path.split(' ').try_fold(&tree, |command, word| command.find_subcommand(word));
-        let command = command.unwrap_or_else(|| panic!("certus {path} is gone"));
-        let mut known = Vec::new();
-        for arg in command.get_arguments() {
-            let names = arg.get_all_aliases().unwrap_or_default().into_iter().chain(arg.get_long());
-            known.extend(names.map(|name| format!("--{name}")));
-            known.extend(arg.get_short().map(|letter| format!("-{letter}")));
-        }
-        let gone = options.split_whitespace().filter(|option| !known.iter().any(|name| name == option));
-        missing.extend(gone.map(|option| format!("{path} {option}")));
-    }
-    assert!(missing.is_empty(), "{missing:#?}");
-}
-
-#[test]
 fn the_overview_names_every_command_on_one_screen() {
     let overview = help("certus --help");
     assert!(overview.lines().count() <= 30, "{overview}");

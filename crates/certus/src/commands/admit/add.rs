@@ -49,7 +49,7 @@ async fn set(
     args: &AddRule,
     mut rule: v1::AdmissionRule,
 ) -> Result<Exit, Diagnostic> {
-    let AddRule { replace, force, require_review, .. } = *args;
+    let AddRule { replace, force, .. } = *args;
     let restore = managers.restored().await.ok().and_then(|restored| restored.restore);
     let held = restore.and_then(|state| state.held_rules).unwrap_or_default().names;
     let before = if replace { managers.rules().await? } else { managers.rules().await.unwrap_or_default() };
@@ -64,17 +64,6 @@ async fn set(
                 format!("the changed rule admits others, so it does not keep the grant {}", former.grant);
             return Err(Diagnostic::new(error_code::USAGE, message).hint("add --grant GRANT"));
         }
-    }
-    if require_review {
-        // A manager without blocks would store the rule, and not enforce it.
-        managers.blocks().await?;
-    }
-    if is_shared(&rule)
-        || rule.has_all_user_names
-        || !rule.redirects.is_empty()
-        || rule.claims.iter().any(|claim| !claim.alternatives.is_empty())
-    {
-        require_options(managers).await?;
     }
     let request = v1::SetRuleRequest { rule: Some(rule.clone()), replace, force };
     let doubt = (reach_of(&request, managers.cluster())? == Reach::Unknown).then(|| whom(&rule));
@@ -145,13 +134,6 @@ fn note_surprises(context: &Context, rule: &v1::AdmissionRule) {
     if !asks("email") || !asks("profile") {
         context.terminal.note("unless the rules of this client have the scopes `email` and `profile`, logins are refused if they lack a claim that `certus block list` shows for a blocked address");
     }
-}
-
-/// Refuses a manager that would ignore the newer fields of a request.
-pub(super) async fn require_options(managers: &ManagerClient) -> Result<(), Diagnostic> {
-    let older =
-        Diagnostic::new(error_code::VERSIONS_DIFFER, "this manager is of a version without these options");
-    managers.rule_list().await?.knows_options.then_some(()).ok_or(older.hint("upgrade the managers"))
 }
 
 /// Says whom a rule admits.

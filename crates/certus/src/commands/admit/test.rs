@@ -59,9 +59,6 @@ pub(super) async fn run(
         })?
         .registered;
     let managers = context.managers().await?;
-    if rule.is_some() || role.is_some() {
-        super::add::require_options(&managers).await?;
-    }
     let role = role.map_or("", |role| if role == RuleRole::Client { "client" } else { "worker" }).to_owned();
     let rule = rule.map(|rule| rule.to_string()).unwrap_or_default();
     let test = managers.test_rules(v1::TestRulesRequest { token: token.to_owned(), role, rule }).await?;

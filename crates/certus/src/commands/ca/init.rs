@@ -11,8 +11,7 @@ use certus_cadir::{
 use certus_config::hosts::{self, Host};
 use certus_pki::issue::IssueError;
 use certus_pki::{
-    AltName, Diagnostic, Explain, KeyType, Lifetime, NameConstraints, Names, Subject, UnixTime, Usage,
-    error_code,
+    AltName, Diagnostic, Explain, KeyType, NameConstraints, Names, Subject, UnixTime, Usage, error_code,
 };
 use serde::Serialize;
 
@@ -72,7 +71,9 @@ pub(crate) async fn run(context: &Context, init: CaInit) -> Result<Exit, Diagnos
         existing_hosts::refuse_replacing(&init, &dir, &leaves)?;
         let authorities = create_authorities(&mut dir, &init, &secrets, now)?;
         if init.issuer_lifetime.is_some() && authorities.iter().any(|ca| ca.shortened) {
-            context.terminal.note("shortened: the intermediate CA cannot outlive the root; see --ca-days");
+            context
+                .terminal
+                .note("shortened: the intermediate CA cannot outlive the root; see --ca-lifetime");
         }
         let dev_note = init.preset == Layout::Dev;
         made.extend(authorities.iter().map(|ca| created_authority(ca, &dir, &init.output_dir)));
@@ -115,9 +116,9 @@ fn check(init: &CaInit, hosts: &[Host]) -> Result<(), Diagnostic> {
     if init.add_hosts && hosts.is_empty() {
         return wrong("--add-hosts needs hosts: add --hosts or --hosts-file");
     }
-    let has_ca_lifetime = init.ca_days.is_some() || init.ca_lifetime.is_some();
+    let has_ca_lifetime = init.ca_lifetime.is_some();
     if init.add_hosts && (has_ca_lifetime || init.cn.is_some()) {
-        return wrong("--add-hosts keeps the CA: --cn, --ca-days and --ca-lifetime are for a new one");
+        return wrong("--add-hosts keeps the CA: --cn and --ca-lifetime are for a new one");
     }
     let has_constraints = !init.permit.is_empty() || !init.exclude.is_empty() || init.path_length.is_some();
     if init.add_hosts && (has_constraints || init.subject.is_some() || init.issuer_lifetime.is_some()) {
@@ -215,7 +216,7 @@ fn create_authorities(
     let issuer_name = format!("{} issuer", subject.first_common_name().unwrap_or(name));
     // Without certificates, `--lifetime` is for the CA.
     let alone = if has_leaves(init) { None } else { init.lifetime.given() };
-    let lifetime = init.ca_lifetime.or(init.ca_days.map(Lifetime::from_days)).or(alone);
+    let lifetime = init.ca_lifetime.or(alone);
     let key_type = init.key_type.unwrap_or(layout.key_type());
     let constraints = constraints(init);
     let root = NewAuthority {

@@ -106,7 +106,7 @@ async fn rotate_own(context: &Context) -> Result<Exit, Diagnostic> {
     let stored = context.managers().await?.renew(context.home()?).await?;
     let revoked = async { context.managers().await?.revoke_former().await };
     revoked.await.map_err(|why| {
-        why.after("the new key is saved, but the former one is still valid", "repeat the command")
+        why.after("the new key is saved and the former one is still valid", "repeat the command")
     })?;
     show(context, &Renewed::of(&stored.leaf));
     context.terminal.info("the former key is revoked");

@@ -17,7 +17,7 @@ use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Clocks {
-    /// The time of the last change; `None` if an older manager answers.
+    /// The time of the last change.
     cluster_time: Option<String>,
     managers: Vec<ManagerClock>,
 }
@@ -25,7 +25,7 @@ struct Clocks {
 #[derive(Serialize)]
 struct ManagerClock {
     manager: String,
-    /// `None` if it does not answer, or is older.
+    /// `None` if it does not answer.
     now: Option<String>,
     fault: Option<String>,
 }
@@ -93,7 +93,7 @@ async fn show(context: &Context) -> Result<Exit, Diagnostic> {
     context.terminal.report(&report, || {
         let mut lines = vec![format!("here      {}", format::now())];
         for clock in &report.managers {
-            let now = clock.now.as_deref().unwrap_or("unknown: it is away, or of an older version");
+            let now = clock.now.as_deref().unwrap_or("unknown: it is away");
             lines.push(format!("{:<9} {now}", format::short_node(&clock.manager)));
         }
         lines.extend(

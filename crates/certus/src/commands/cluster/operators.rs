@@ -123,8 +123,7 @@ async fn remove_person(
 
 /// Refuses to confirm an admin after a restore while another key calls with her id: it may have replaced the one on record.
 async fn refuse_second_key(managers: &ManagerClient, id: &str) -> Result<(), Diagnostic> {
-    // Older managers lack the call, and hold nobody.
-    let Ok(v1::Restored { certs, restore: Some(restore), .. }) = managers.restored().await else {
+    let v1::Restored { certs, restore: Some(restore), .. } = managers.restored().await? else {
         return Ok(());
     };
     let held = restore.held_admins.unwrap_or_default().names;
@@ -186,18 +185,8 @@ async fn remove(
         return effects::dry_run(context, managers, request).await;
     }
     let (node, effects) = if compromised {
-        match managers.carry_out(event).await {
-            Ok(reply) => (
-                managers.node(&name).await.ok().and_then(|detail| Some(detail.node?.identity)),
-                reply.effects,
-            ),
-            // An urgent removal must work even while a manager has an older version.
-            Err(why) if why.code == error_code::VERSIONS_DIFFER => {
-                let reply = managers.revoke(&name, Reason::KeyCompromise).await?;
-                (reply.node, [reply.effects, vec![left_undone_effect(&name)]].concat())
-            }
-            Err(why) => return Err(why),
-        }
+        let reply = managers.carry_out(event).await?;
+        (managers.node(&name).await.ok().and_then(|detail| Some(detail.node?.identity)), reply.effects)
     } else {
         let reply = managers.revoke(&name, reason).await?;
         (reply.node, reply.effects)
@@ -209,19 +198,6 @@ async fn remove(
         report_removal(context, "removed", node, &effects);
     }
     Ok(Exit::Done)
-}
-
-fn left_undone_effect(name: &str) -> v1::Effect {
-    v1::Effect {
-        subject: "operator".to_owned(),
-        outcome: "left_undone".to_owned(),
-        text: "operators and ACME accounts that this operator created: not withdrawn, because a manager is older or away"
-            .to_owned(),
-        remedy: Some(format!(
-            "upgrade and start all managers, then repeat: certus cluster operators remove {name} --compromised"
-        )),
-        ..v1::Effect::default()
-    }
 }
 
 async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnostic> {
@@ -243,8 +219,7 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnos
             break;
         }
     }
-    // Older managers lack the call, and hold nobody.
-    let restore = managers.restored().await.ok().and_then(|restored| restored.restore);
+    let restore = managers.restored().await?.restore;
     let unconfirmed = restore.as_ref().and_then(|state| state.held_admins.clone()).unwrap_or_default().names;
     let now = format::now();
     let entry = |node: &v1::NodeRecord| Entry {

@@ -4,7 +4,7 @@
 pub(super) mod webhook;
 
 use certus_client::view::alarms;
-use certus_pki::{Diagnostic, Lifetime, error_code};
+use certus_pki::{Diagnostic, Lifetime};
 use certus_wire::v1;
 use serde::Serialize;
 
@@ -21,7 +21,7 @@ struct Report {
     forget_after_secs: Option<u32>,
     /// `None` if certificates have no CRL distribution point.
     url: Option<String>,
-    /// The cluster's settings; `None` if an older manager answers.
+    /// The cluster's settings.
     settings: Option<SettingsData>,
     /// `None` if no webhook is set.
     webhook: Option<WebhookData>,
@@ -115,11 +115,6 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
     let may_make_issuers = is_changed || set.url.is_some();
     let mut bare_ids = None;
     if set.node_subject.is_some() {
-        if settings.as_ref().is_none_or(|settings| settings.role_in_subject.is_none()) {
-            let message = "the manager is of an older version, which cannot change the subject of nodes";
-            let why = Diagnostic::new(error_code::VERSIONS_DIFFER, message);
-            return Err(after(true, why.hint("install this version on all managers")));
-        }
         bare_ids = managers.status().await.ok().and_then(|status| alarms::bare_ids(&status));
     }
     let sets_policy = set.recover_within.is_some() || set.forget_after.is_some() || set.url.is_some();
@@ -132,17 +127,11 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         }
         policy.keeps_recover_within = set.recover_within.is_none();
         policy.keeps_forget_after = set.forget_after.is_none();
-        let sets_url = set.url.is_some();
         let url = set.url.map(|url| url.0.map(|url| url.to_string()).unwrap_or_default());
         policy = managers
             .set_policy(v1::Policy { public_url: url, ..policy })
             .await
             .map_err(|why| after(is_changed, why))?;
-        if sets_url && policy.public_url.is_none() {
-            let message = "the manager is of an older version, which puts no addresses into certificates";
-            let why = Diagnostic::new(error_code::VERSIONS_DIFFER, message);
-            return Err(after(true, why.hint("install this version on all managers")));
-        }
     }
     if may_make_issuers && status.rotation.as_ref().is_some_and(|rotation| rotation.is_held) {
         context
@@ -209,11 +198,6 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             .warning(&why.clone().fact("state", "the webhook is set, but its test message failed")),
         None if set.notify_file.is_some() => context.terminal.info("the webhook took a test message"),
         None => {}
-    }
-    if set.notify_format.is_some() && status.webhook.is_some_and(|webhook| webhook.format.is_empty()) {
-        context
-            .terminal
-            .note("the manager is of an older version, and sends plain JSON: repeat this after the upgrade");
     }
     if set.key_type.is_some() && status.root_state.is_some_and(|root| root.offline) {
         context.terminal.note(

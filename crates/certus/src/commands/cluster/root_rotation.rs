@@ -86,19 +86,10 @@ pub(crate) async fn run(context: &Context, rotate: RotateRoot) -> Result<Exit, D
         request.cross = rotate.root_key.iter().map(|_| 0).collect();
         return effects::dry_run(context, &managers, Kind::RotateRoot(request)).await;
     }
-    if !request.root_key_type.is_empty() || token.is_some() {
-        // An older manager would silently ignore the key type. It also lacks the preview call, so this call detects it.
+    if token.is_some() {
+        // A refusal must come before a key is generated in the token.
         let cross = rotate.root_key.iter().map(|_| 0).collect();
         managers.preview(Kind::RotateRoot(v1::RotateRootRequest { cross, ..request.clone() })).await?;
-    }
-    if !request.subject.is_empty()
-        && managers.status().await?.root_state.is_none_or(|root| root.keys.is_empty())
-    {
-        return Err(Diagnostic::new(
-            error_code::VERSIONS_DIFFER,
-            "the manager that answered is too old for --subject",
-        )
-        .hint("install this version on all managers"));
     }
     let key = rotate
         .root_key

@@ -74,9 +74,9 @@ struct Report {
     older_data: Option<String>,
     /// Identities that several installations use at the same time.
     copied: Vec<Copied>,
-    /// The leader; `None` if there is none, or if an older manager does not report it.
+    /// The leader; `None` if there is none.
     leader: Option<String>,
-    /// True if the managers can issue, renew and revoke; `None` if an older manager does not report it.
+    /// True if the managers can issue, renew and revoke.
     can_decide: Option<bool>,
     /// Why the managers cannot issue, renew or revoke.
     undecided: Option<String>,
@@ -90,9 +90,9 @@ struct Report {
     /// The adopted CA, whose certificates nodes accept by their names.
     #[serde(skip_serializing_if = "Option::is_none")]
     adopted: Option<Authority>,
-    /// The cluster's settings; `None` if an older manager answers.
+    /// The cluster's settings.
     settings: Option<SettingsData>,
-    /// The pending actions of operators and certificate holders; `None` if an older manager answers.
+    /// The pending actions of operators and certificate holders.
     outstanding: Option<OutstandingData>,
     /// The programs and workloads for which workers report a failure.
     failing_programs: FailingPrograms,
@@ -393,7 +393,7 @@ fn of_kinds(status: &v1::ClusterStatus, kinds: &[Kind]) -> Vec<Alarm> {
     alarms::of(status).into_iter().filter(|alarm| kinds.contains(&alarm.kind)).collect()
 }
 
-/// Formats the version of a manager, or that it is offline. Older managers do not report the others.
+/// Formats the version of a manager, or that it is offline.
 fn manager_text(status: &v1::ClusterStatus, manager: &str, now: UnixTime) -> String {
     let state = status.manager_states.iter().find(|state| state.node == *manager);
     match state {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use certus_client::files::{IdentityDir, NodeDir};
 use certus_client::home::{Home, KnownCluster, operator_id};
 use certus_client::operator::ManagerClient;
-use certus_node::{Backend, ListenerSpec, Node, NodeBuilder, NodeOptions, PeerSpec, Transport};
+use certus_node::{Backend, ForWorker, ListenerSpec, Node, NodeBuilder, PeerSpec, Settings, Transport};
 use certus_pki::{ClusterName, Diagnostic, Explain, JoinToken, NodeId, Role, Root, SpiffeId, error_code};
 use certus_runtime::clock::system_clock;
 use certus_server::{InitOptions, Manager, ManagerOptions};
@@ -81,21 +81,18 @@ impl DevCluster {
 
     /// Starts both workers, each with its own token.
     pub(crate) async fn join(&mut self) -> Result<(), Diagnostic> {
-        let (options, allowed) = (self.worker(WEB_1).await?, worker(WEB_2)?);
+        let (start, allowed) = (self.worker(WEB_1).await?, worker(WEB_2)?);
         let first = on_free_port(LISTENER_PORT, |listen| {
-            let (mut options, allow) = (options.clone(), allowed.clone().into());
-            let forward = Backend::Tcp(self.service.address().to_string());
-            options.listeners =
-                vec![ListenerSpec::new("web", Transport::Tcp, listen.to_string(), forward, allow)];
-            NodeBuilder::from(options).start()
+            let (forward, allow) = (Backend::Tcp(self.service.address().to_string()), allowed.clone().into());
+            let listener = ListenerSpec::new("web", Transport::Tcp, listen.to_string(), forward, allow);
+            start(vec![listener], Vec::new()).start()
         })
         .await?;
-        let (options, expected) = (self.worker(WEB_2).await?, worker(WEB_1)?);
+        let (start, expected) = (self.worker(WEB_2).await?, worker(WEB_1)?);
         let second = on_free_port(ENTRANCE_PORT, |listen| {
-            let (mut options, address) = (options.clone(), bound(&first).to_string());
-            options.peers =
-                vec![PeerSpec::new("web", expected.clone(), Transport::Tcp, address, listen.to_string())];
-            NodeBuilder::from(options).start()
+            let address = bound(&first).to_string();
+            let peer = PeerSpec::new("web", expected.clone(), Transport::Tcp, address, listen.to_string());
+            start(Vec::new(), vec![peer]).start()
         })
         .await?;
         self.workers = Some((first, second));
@@ -153,17 +150,24 @@ impl DevCluster {
         }
     }
 
-    async fn worker(&self, id: &str) -> Result<NodeOptions, Diagnostic> {
+    /// Returns a function that builds the worker `id` with these listeners and peers.
+    async fn worker(
+        &self,
+        id: &str,
+    ) -> Result<impl Fn(Vec<ListenerSpec>, Vec<PeerSpec>) -> NodeBuilder<ForWorker> + use<>, Diagnostic> {
         let data = self.dir.join(id);
         let node: NodeId = parsed(id)?;
         let enrolled = NodeDir::open(&data).and_then(|dir| dir.enrolled(Role::Worker));
         let enrolled = enrolled.map_err(|error| error.explain())?;
-        let mut options = NodeOptions::new(data, Role::Worker);
         // A worker with a certificate needs the token only if it was revoked the last time.
-        options.token = Some(self.token(id, enrolled.contains(&node)).await?);
-        options.id = Some(node);
-        options.managers = vec![self.manager.address().to_string()];
-        Ok(options)
+        let token = self.token(id, enrolled.contains(&node)).await?;
+        let manager = self.manager.address().to_string();
+        Ok(move |listeners, peers| {
+            let mut settings = Settings::default();
+            (settings.managers, settings.listeners, settings.peers) =
+                (vec![manager.clone()], listeners, peers);
+            NodeBuilder::worker(&data).id(Some(node.clone())).token(Some(token.clone())).settings(settings)
+        })
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) async fn run(
     if dry_run {
         return Ok(effects::report_dry_run(context, &effects?));
     }
-    // The request itself explains a refusal. An older manager reports no effects.
+    // The request itself explains a refusal.
     let effects = effects.unwrap_or_default();
     let reply = admin::post(&admin_socket(&data_dir), "/leave", String::new()).await;
     let (status, answer) = reply.map_err(|error| {
@@ -46,7 +46,6 @@ pub(crate) async fn run(
         if let Ok(refusal) = serde_json::from_str::<Refusal>(&answer) {
             return Err(refusal.error.into());
         }
-        // Older managers reply with plain text.
         let diagnostic = Diagnostic::new(error_code::UNAVAILABLE, "the manager did not leave");
         return Err(diagnostic.fact("because", answer).hint("run `certus manager list`"));
     }

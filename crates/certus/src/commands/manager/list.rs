@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::output::format;
-use crate::output::manager_data::{ManagerData, data, joined};
+use crate::output::manager_data::{ManagerData, data, joined, with_versions};
 use crate::output::terminal::{Exit, count, table, thousands};
 
 /// The JSON output; its fields are stable.
@@ -17,8 +17,12 @@ struct Report {
 
 pub(crate) async fn run(context: &Context) -> Result<Exit, Diagnostic> {
     let client = context.managers().await?;
-    let listed = client.list().await?;
-    let managers = listed.managers.clone();
+    let listed = client.list_with_versions().await?;
+    let mut managers = listed.managers.clone();
+    // A manager of 0.1.0 has the versions only in its status.
+    if managers.iter().all(|manager| manager.version.is_empty()) {
+        managers = with_versions(&managers, &client.status().await.unwrap_or_default());
+    }
     client.keep(context.home()?, listed, format::now()).await;
     let report = Report { managers: managers.iter().map(data).collect() };
     context.terminal.report(&report, || report_text(&managers, format::now()));
@@ -40,9 +44,10 @@ fn report_text(managers: &[v1::Manager], now: UnixTime) -> String {
             if manager.leader { "leader" } else { "" }.to_owned(),
             behind(manager),
             joined(manager).map_or_else(String::new, UnixTime::date),
+            if manager.version.is_empty() { "?" } else { &manager.version }.to_owned(),
         ]
     });
-    let table = table(&["MANAGER", "ADDRESS", "VOTE", "LEADER", "BEHIND", "JOINED"], rows);
+    let table = table(&["MANAGER", "ADDRESS", "VOTE", "LEADER", "BEHIND", "JOINED", "VERSION"], rows);
     format!("{table}\n{}", count(managers.len() as u64, "manager"))
 }
 
@@ -52,11 +57,12 @@ mod tests {
 
     #[test]
     fn a_row_has_vote_leader_and_distance() {
-        let manager = |id: &str, voter, behind| v1::Manager {
+        let manager = |id: &str, voter, behind: Option<u64>| v1::Manager {
             node: format!("spiffe://prod/manager/{id}"),
             address: "10.0.0.7:7443".into(),
             voter,
             leader: id == "m1",
+            version: behind.map_or("", |_| "0.2.0").to_owned(),
             behind,
             joined_at: 1_764_000_000,
             ..v1::Manager::default()
@@ -73,11 +79,11 @@ mod tests {
             now,
         );
         let expected = "\
-MANAGER  ADDRESS        VOTE     LEADER  BEHIND                           JOINED
-m1       10.0.0.7:7443  voter    leader  0                                2025-11-24
-m2       10.0.0.7:7443  learner          4,212                            2025-11-24
-m3       10.0.0.7:7443  voter            ?                                2025-11-24
-m4       10.0.0.7:7443  voter            offline, last contact 4 min ago  2025-11-24
+MANAGER  ADDRESS        VOTE     LEADER  BEHIND                           JOINED      VERSION
+m1       10.0.0.7:7443  voter    leader  0                                2025-11-24  0.2.0
+m2       10.0.0.7:7443  learner          4,212                            2025-11-24  0.2.0
+m3       10.0.0.7:7443  voter            ?                                2025-11-24  ?
+m4       10.0.0.7:7443  voter            offline, last contact 4 min ago  2025-11-24  0.2.0
 4 managers";
         assert_eq!(text, expected);
     }

@@ -87,11 +87,10 @@ pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagn
     };
     let in_token = root.as_ref().filter(|root| !root.key_uri.is_empty());
     context.terminal.report(&report, || {
-        let has_steps = checklist.is_recorded && !checklist.steps.is_empty();
-        let text = match remove.compromised && has_steps {
+        let text = match remove.compromised {
             _ if unrecorded => unrecorded_text(&reply),
             true => removal_text(&reply),
-            false => report_text(&reply, remove.compromised, in_token.is_some()),
+            false => planned_text(&reply, in_token.is_some()),
         };
         text + &steps::after(&report.effects, &checklist)
     });
@@ -169,73 +168,20 @@ fn removal_text(reply: &v1::RemoveManagerReply) -> String {
     }
 }
 
-/// Formats a planned removal, or a compromise for which older managers record no steps.
-fn report_text(reply: &v1::RemoveManagerReply, compromised: bool, is_root_in_token: bool) -> String {
-    let root = match (reply.could_open_root, compromised) {
-        (_, false) if is_root_in_token => {
+/// Formats a planned removal.
+fn planned_text(reply: &v1::RemoveManagerReply, is_root_in_token: bool) -> String {
+    let root = match reply.could_open_root {
+        _ if is_root_in_token => {
             "the root's key is in a PKCS#11 token: if that manager had access to it, end that, and change the PIN"
         }
-        (true, true) if is_root_in_token => {
-            "an intruder could have the root's PKCS#11 token sign:\n          \
-             replace the root: certus cluster root rotate --compromised --yes --new-root-key URI"
-        }
-        _ if reply.removed_at.is_some() => {
-            "it could decrypt the root's key, unless that was offline the whole time:\n          \
-             then replace the root: certus cluster root rotate --compromised --yes"
-        }
-        (false, false) => "it could not decrypt the root's key, which is offline",
-        (false, true) => {
-            "it could not decrypt the root's key, which is offline, unless the intruder came\n          \
-             before the key was taken offline, or the manager was off then. If in doubt:\n          \
-             certus cluster root rotate --compromised --yes"
-        }
-        (true, true) => {
-            "it could decrypt the root's key, which others may know now:\n          \
-             replace the root: certus cluster root rotate --compromised --yes"
-        }
-        (true, false) => {
+        false => "it could not decrypt the root's key, which is offline",
+        true => {
             "its disk may still decrypt the root's key: erase it. If others get its disk or a backup,\n          \
              replace the root: certus cluster root rotate --compromised --yes"
         }
     };
-    let withdrawn = if compromised { withdrawn_text(reply) } else { String::new() };
-    let backups = match reply.removed_at {
-        Some(_) => "",
-        None if compromised => "\nbackups   its backups are now useless: make one on another manager",
-        None => {
-            "\nbackups   its backups become useless once its issuers have retired: make one on another manager"
-        }
-    };
-    format!("{}\n{withdrawn}root      {root}{backups}", removal_text(reply))
-}
-
-/// Formats the tokens and clients that the manager may have created for itself, and what an operator must check.
-fn withdrawn_text(reply: &v1::RemoveManagerReply) -> String {
-    let named = |nodes: &[String]| {
-        let short: Vec<String> = nodes.iter().map(|node| format::short_node(node)).collect();
-        short.join(", ")
-    };
-    let mut text = match reply.tokens {
-        0 => "tokens    none was open\n".to_owned(),
-        revoked => {
-            format!(
-                "tokens    {} invalidated, because it may have created them\n",
-                count(revoked.into(), "token")
-            )
-        }
-    };
-    if !reply.clients.is_empty() {
-        text += &format!(
-            "clients   revoked, because it may have created them: {}\n          \
-             to restore a real one, run `certus login URL --force --id NEW-ID` there, and approve it; with --sso or --oidc it only logs in again\n",
-            named(&reply.clients)
-        );
-    }
-    text += &format!(
-        "managers  remaining: {}\n          if you do not know one of them, run `certus manager remove ID --compromised`\n",
-        named(&reply.managers)
-    );
-    text
+    let backups = "its backups become useless once its issuers have retired: make one on another manager";
+    format!("{}\nroot      {root}\nbackups   {backups}", removal_text(reply))
 }
 
 #[cfg(test)]
@@ -251,23 +197,17 @@ mod tests {
 
     #[test]
     fn the_consequences_are_explained() {
-        let text = report_text(&reply(true, 12), true, false);
+        let text = planned_text(&reply(true, 12), false);
         assert!(
             text.starts_with("removed   m2   revision 7\nissued    12 certificates that it signed are"),
             "{text}"
         );
-        assert!(text.contains("others may know now") && text.contains("cluster root rotate"), "{text}");
-        assert!(text.contains("none was open\nmanagers  remaining: m1, m3\n"), "{text}");
-        let text = report_text(&reply(true, 1), false, false);
-        assert!(text.contains("If others get its disk") && !text.contains("tokens"), "{text}");
-        let clients = vec!["spiffe://prod/client/x".into()];
-        let text = report_text(&v1::RemoveManagerReply { tokens: 1, clients, ..reply(true, 1) }, true, false);
-        assert!(text.contains("1 token invalidated") && text.contains("created them: x\n"), "{text}");
-        let text = report_text(&reply(false, 0), true, false);
+        assert!(text.contains("If others get its disk") && text.contains("cluster root rotate"), "{text}");
+        let text = planned_text(&reply(false, 0), false);
         assert!(text.contains("it could not decrypt"), "{text}");
         assert!(text.contains("issued    no node needs a certificate from another manager\n"), "{text}");
-        let before = v1::RemoveManagerReply { removed_at: Some(1_764_000_000), ..reply(true, 0) };
-        let text = report_text(&before, true, false);
+        let text =
+            removal_text(&v1::RemoveManagerReply { removed_at: Some(1_764_000_000), ..reply(true, 0) });
         assert!(text.starts_with("distrust  m2   revision 7") && text.contains("removed   2025-"), "{text}");
     }
 }

@@ -37,9 +37,11 @@ pub(crate) struct NodeData {
     state: NodeState,
     /// Why the managers reject its certificate, if it connects with an invalid one.
     refused: Option<String>,
+    /// The version of a connected worker.
+    version: Option<String>,
 }
 
-const HEADINGS: &[&str] = &["NODE", "ROLE", "GRANT", "ADMITTED", "EXPIRES", "CONNECTED", "STATE"];
+const HEADINGS: &[&str] = &["NODE", "ROLE", "GRANT", "ADMITTED", "EXPIRES", "CONNECTED", "STATE", "VERSION"];
 
 pub(crate) async fn run(context: &Context, list: ListNodes) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;
@@ -105,6 +107,12 @@ fn row(node: &v1::NodeRecord, now: UnixTime) -> Vec<String> {
         newest.map_or_else(String::new, |cert| format::at(cert.not_after).relative_to(now)),
         connected,
         NodeState::of(node, now).as_str().to_owned(),
+        match &node.version[..] {
+            "" if node.connected_since.is_some() => "?",
+            "" => "-",
+            version => version,
+        }
+        .to_owned(),
     ]
 }
 
@@ -122,6 +130,7 @@ impl NodeData {
             copied_from: node.copied.as_ref().map(|copied| copied.addresses.clone()).unwrap_or_default(),
             state: NodeState::of(node, now),
             refused: node.refused.as_ref().and_then(|refused| Some(refused.why.as_ref()?.message.clone())),
+            version: Some(node.version.clone()).filter(|version| !version.is_empty()),
         }
     }
 }

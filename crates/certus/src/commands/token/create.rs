@@ -72,11 +72,6 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         .parse::<JoinToken>()
         .map_err(|error| Diagnostic::new(error_code::BAD_MESSAGE, error.to_string()))?
         .id();
-    if create.subject.is_some() && !reply.has_subject {
-        // That manager would let any subject use the token.
-        managers.revoke_token(id).await.map_err(|why| not_shown(why, &id.to_string()))?;
-        return Err(set::too_old("--subject"));
-    }
     set::of_new(&managers, id, &create.terms).await?;
     let expires = format::at(reply.expires_at);
     let report = Report {

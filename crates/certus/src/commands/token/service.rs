@@ -8,7 +8,7 @@ use certus_wire::v1;
 use serde::Serialize;
 
 use super::clients::{ClientSettings, Eab, instructions};
-use super::set::{explain_ranges, of_new, too_old};
+use super::set::of_new;
 use crate::args::Create;
 use crate::context::Context;
 use crate::output::format;
@@ -116,32 +116,18 @@ fn request(create: &Create) -> v1::CreateServiceTokenRequest {
     }
 }
 
-/// Creates the token with its terms. Revokes it if an older manager has ignored a part of the request.
+/// Creates the token with its terms.
 async fn create_token(
     managers: &ManagerClient,
     create: &Create,
     request: &v1::CreateServiceTokenRequest,
 ) -> Result<(TokenId, v1::ServiceToken), Diagnostic> {
-    let reply = managers.create_service_token(request.clone()).await;
-    let reply = reply.map_err(|why| explain_ranges(why, create.san.iter()))?;
+    let reply = managers.create_service_token(request.clone()).await?;
     let id = <[u8; 6]>::try_from(&reply.id[..]).map(TokenId::from_bytes);
     let id =
         id.map_err(|_| Diagnostic::new(error_code::BAD_MESSAGE, "a manager sent an invalid token id"))?;
-    if let Some(option) = ignored_option(request, &reply) {
-        // Ignore errors: the secret was never printed, so the token cannot be used.
-        let _ = managers.revoke_token(id).await;
-        return Err(too_old(option));
-    }
     of_new(managers, id, &create.terms).await?;
     Ok((id, reply))
-}
-
-/// Returns the option of `request` that `reply` does not reflect.
-fn ignored_option(request: &v1::CreateServiceTokenRequest, reply: &v1::ServiceToken) -> Option<&'static str> {
-    if request.secret_url && reply.secret_path.is_empty() {
-        return Some("--secret-url");
-    }
-    (request.until_revoked && format::at(reply.expires_at) != UnixTime::NO_END).then_some("--until-revoked")
 }
 
 /// Returns a name that the token permits. Ranges come last, because few clients can order an address.
@@ -208,25 +194,4 @@ fn report_text(report: &Report, settings: &ClientSettings<'_>, save_roots: &str)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_reply_of_an_older_manager_is_noticed() {
-        let old =
-            v1::ServiceToken { hmac_key: "a2V5".to_owned(), expires_at: 1_800_000_000, ..Default::default() };
-        let new = v1::ServiceToken {
-            secret_path: "/acme/token".to_owned(),
-            expires_at: UnixTime::NO_END.secs(),
-            ..Default::default()
-        };
-        for (secret_url, until_revoked, ignored) in [
-            (false, false, None),
-            (true, false, Some("--secret-url")),
-            (false, true, Some("--until-revoked")),
-        ] {
-            let request = v1::CreateServiceTokenRequest { secret_url, until_revoked, ..Default::default() };
-            assert_eq!([&old, &new].map(|reply| ignored_option(&request, reply)), [ignored, None]);
-        }
-    }
-}
+mod tests {}

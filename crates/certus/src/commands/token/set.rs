@@ -2,7 +2,7 @@
 
 use certus_client::operator::ManagerClient;
 use certus_client::view::alarms::named;
-use certus_pki::{Diagnostic, TokenId, error_code};
+use certus_pki::{Diagnostic, TokenId};
 use certus_server::TokenName;
 use certus_wire::v1;
 
@@ -22,12 +22,12 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
     let remove_sans = names(&set.remove_san);
     let request = v1::SetTermsRequest { add_sans, remove_sans, ..request(set.id, &set.terms) };
     let managers = context.managers().await?;
-    let token = managers.set_terms(request).await;
-    let token = token.map_err(|why| explain_ranges(why, set.san.iter().chain(&set.remove_san)))?;
+    let token = managers.set_terms(request).await?;
     context.terminal.report(&list::data(&token, format::now()), || {
         let or = |text: String, otherwise: &str| if text.is_empty() { otherwise.to_owned() } else { text };
         let removed = match set.remove_san.is_empty() {
             true => "applies   ",
+            false if !token.revokes_removed => "removed   certificates of ACME clients, and workers' own, are not revoked while a manager runs 0.1.0 or is away\napplies   ",
             false => "removed   certificates with these names are revoked; a worker's own after its renewal, which is due now\napplies   other changes ",
         };
         format!(
@@ -106,28 +106,6 @@ pub(super) async fn of_new(
     // Ignore errors: the secret was never printed, so the token cannot be used.
     let _ = managers.revoke_token(id).await;
     Err(why)
-}
-
-/// Explains the refusal of a manager that cannot parse a range. This command has parsed every name, so no other
-/// manager finds the request malformed.
-pub(super) fn explain_ranges<'a>(
-    why: Diagnostic,
-    mut names: impl Iterator<Item = &'a TokenName>,
-) -> Diagnostic {
-    if why.code == error_code::BAD_MESSAGE && names.any(TokenName::is_range) {
-        too_old("IP ranges")
-    } else {
-        why
-    }
-}
-
-/// Returns the error for a manager that does not know `what`.
-pub(super) fn too_old(what: &str) -> Diagnostic {
-    Diagnostic::new(
-        error_code::VERSIONS_DIFFER,
-        format!("the manager is of an older version, without {what}"),
-    )
-    .hint("install this version on all managers, and repeat the command")
 }
 
 fn request(id: TokenId, terms: &TokenTerms) -> v1::SetTermsRequest {

@@ -13,7 +13,7 @@ use crate::support::approvals::login_url;
 use crate::support::harness::{Daemon, Said, World, port};
 
 #[derive(Clone)]
-pub(super) struct Issuer {
+pub(crate) struct Issuer {
     pub(super) url: String,
     pub(super) state: Arc<Mutex<State>>,
 }
@@ -34,7 +34,7 @@ pub(super) fn new_key() -> PrivateKey {
 }
 
 impl Issuer {
-    pub(super) fn start() -> Issuer {
+    pub(crate) fn start() -> Issuer {
         let listener = TcpListener::bind(("127.0.0.1", port())).unwrap();
         let state =
             State { key: new_key(), hangs: false, requests: Vec::new(), claims: json!({}), tokens: 0 };
@@ -103,7 +103,7 @@ impl Issuer {
     }
 
     /// Returns a new token of job 1 in repository 4711, with `changes` to its claims.
-    pub(super) fn token(&self, changes: &Value) -> String {
+    pub(crate) fn token(&self, changes: &Value) -> String {
         let mut state = self.state.lock().unwrap();
         state.tokens += 1;
         let now = certus_node::system_clock()().secs();
@@ -120,7 +120,7 @@ impl Issuer {
     }
 
     /// Adds a rule for the jobs of repository 4711.
-    pub(super) fn rule(&self, world: &World, name: &str, options: &[&str]) {
+    pub(crate) fn rule(&self, world: &World, name: &str, options: &[&str]) {
         let words = [
             "admit",
             "add",

@@ -74,7 +74,7 @@ fn the_aliases_of_a_private_ca_work() {
     let signed = ["ca", "sign", "web.csr", "--role", "server", "--ca", "pki"];
     world.run(&[&signed[..], &["--dns", "web.example.com", "--out", "web.crt"]].concat()).ok();
     world.run(&["cert", "verify", "--ca", "pki", "--name", "dns:web.example.com", "web.crt"]).ok();
-    world.run(&["ca", "revoke", "ann", "--ca", "pki", "--reason", "key-compromise"]).ok();
+    world.run(&["cert", "revoke", "ann", "--ca", "pki", "--reason", "key-compromise"]).ok();
     let said =
         world.run(&["ca", "check-expiry", "--days", "91", "--ca", "pki", "--json"]).failed_check().json();
     let near: Vec<&str> =

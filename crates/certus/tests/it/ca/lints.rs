@@ -37,7 +37,7 @@ fn one_of_each() -> World {
     for key_type in ["ed25519", "p256", "p384", "rsa2048"] {
         let hosts = "host-a=192.168.1.10+localhost+*.wild.example.com,[::1],xn--bcher-kva.example";
         // After 2050 times have another encoding.
-        let days = ["--ca-days", "10000", "--days", "9500"];
+        let days = ["--ca-lifetime", "10000d", "--days", "9500"];
         let init = ["tls", "init", "-o", key_type, "--key-type", key_type, "--hosts", hosts];
         world.run(&[&init[..], &days].concat()).ok();
     }

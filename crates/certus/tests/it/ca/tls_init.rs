@@ -94,7 +94,9 @@ fn every_key_type_is_verified_by_openssl() {
     }
     for key_type in ["ed25519", "p256", "p384", "rsa2048"] {
         let world = World::new();
-        world.run(&[INIT, &["--key-type", key_type, "--ca-days", "10000", "--days", "9000"]].concat()).ok();
+        world
+            .run(&[INIT, &["--key-type", key_type, "--ca-lifetime", "10000d", "--days", "9000"]].concat())
+            .ok();
         for (purpose, file) in [("sslserver", "host-a/server.crt"), ("sslclient", "client/client.crt")] {
             let line = format!("verify -x509_strict -purpose {purpose} -CAfile certs/ca.crt certs/{file}");
             agrees(&world, &line);

@@ -189,7 +189,7 @@ fn a_locked_manager_serves_nothing_until_it_is_unlocked() {
     let manager = start(&world);
     locked(&world, &manager);
     world.run(&["cluster", "status"]).failed(1, "CT-2301");
-    world.run(&["cluster", "operator", "--data-dir", "m1"]).failed(1, "CT-2212");
+    world.run(&["cluster", "operators", "create", "--data-dir", "m1"]).failed(1, "CT-2212");
     world.run(&["cluster", "autolock", "off", "--data-dir", "m1"]).failed(1, "CT-4120");
     world.run(&["node", "unlock", "--data-dir", "m1"]).failed(1, "CT-1208");
     let try_key = |key: &str| {
@@ -311,7 +311,7 @@ fn issuing_continues_while_the_root_is_offline_and_an_alert_comes_in_time() {
 
     let status = || {
         // An operator's certificate expires with the issuers, so it may have expired here.
-        world.run(&["cluster", "operator", "--data-dir", "m1"]).ok();
+        world.run(&["cluster", "operators", "create", "--data-dir", "m1"]).ok();
         world.run(&["cluster", "status", "--json"]).ok().json()
     };
     assert_eq!(status()["root_offline"], true);

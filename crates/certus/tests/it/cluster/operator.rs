@@ -13,7 +13,7 @@ fn a_lost_operator_identity_is_replaced_on_the_managers_machine() {
     std::fs::rename(&home, &lost).unwrap();
     world.run(&["cluster", "status"]).failed(1, "CT-5104");
 
-    let said = world.run(&["cluster", "operator", "--data-dir", "m1", "--force"]).ok();
+    let said = world.run(&["cluster", "operators", "create", "--data-dir", "m1", "--force"]).ok();
     assert!(said.stdout.starts_with("operator  spiffe://prod/client/cli-"), "{}", said.stdout);
     world.run(&["cluster", "status"]).ok();
     world.run(&["token", "create", "--role", "worker"]).ok();
@@ -23,8 +23,8 @@ fn a_lost_operator_identity_is_replaced_on_the_managers_machine() {
     assert!(log.contains("a token for an operator was created at the admin socket"), "{log}");
 
     assert_eq!(manager.end(), 0);
-    world.run(&["cluster", "operator", "--data-dir", "m1"]).failed(1, "CT-3104");
-    world.run(&["cluster", "operator", "--data-dir", "nothing"]).failed(1, "CT-4102");
+    world.run(&["cluster", "operators", "create", "--data-dir", "m1"]).failed(1, "CT-3104");
+    world.run(&["cluster", "operators", "create", "--data-dir", "nothing"]).failed(1, "CT-4102");
 }
 
 #[test]

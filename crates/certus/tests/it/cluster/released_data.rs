@@ -4,6 +4,7 @@
 //! lists that the old version printed. Later ones have more. All programs run with a clock that shows the day on
 //! which the archive was written, so nothing in it has expired.
 
+mod migration;
 mod night;
 mod others;
 
@@ -81,6 +82,8 @@ fn data_of_released_versions_can_be_opened() {
             ["manager", "start", "--data-dir", "m1", "--listen", &address, "--public-listen", &public];
         let manager = world.daemon(&start);
         manager.ready(&world.path("m1"));
+        let blocks = world.run(&["--manager", &address, "block", "list"]).ok().stdout;
+        invariant!(blocks.contains("worker/web-2"), "the first answer comes after the migration: {blocks}");
         lists_the_same(&world, &["--manager", &address, "cert", "list", "--all", "--json"], "cert-list.json");
         lists_the_same(&world, &["--manager", &address, "node", "list", "--json"], "node-list.json");
         lists_the_same(&world, &["--manager", &address, "token", "list", "--json"], "token-list.json");

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use certus_node::{Backend, ListenerSpec, Node, NodeOptions, PeerSpec, Transport};
-use certus_pki::{Allow, JoinToken, Role, UnixTime};
+use certus_node::{Backend, ListenerSpec, Node, NodeBuilder, PeerSpec, Settings, Transport};
+use certus_pki::{Allow, JoinToken, UnixTime};
 use certus_tls::Action;
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -95,10 +95,8 @@ struct Fleet {
 impl Fleet {
     /// Starts a node that joins; with `serves` it is the one that the others connect to.
     async fn node(&self, number: usize, serves: Option<SocketAddr>, reaches: Option<SocketAddr>) -> Node {
-        let mut options = NodeOptions::new(self.dir.join(format!("n{number}")), Role::Worker);
+        let mut options = Settings::default();
         options.managers = vec![self.manager.clone()];
-        options.id = Some(format!("n{number}").parse().unwrap());
-        options.token = Some(self.token.clone());
         if let Some(service) = serves {
             let allow = Allow::Any(vec!["spiffe://prod/worker/*".parse().unwrap()]);
             let backend = Backend::Tcp(service.to_string());
@@ -117,7 +115,16 @@ impl Fleet {
         let begin = Instant::now();
         loop {
             assert!(begin.elapsed() < RETRIES_MAX, "n{number} never starts");
-            match Node::start(options.clone()).await.map_err(|error| certus_pki::Explain::explain(&error)) {
+            let id = format!("n{number}");
+            let worker = NodeBuilder::worker(self.dir.join(&id))
+                .id(Some(id.parse().unwrap()))
+                .token(Some(self.token.clone()));
+            match worker
+                .settings(options.clone())
+                .start()
+                .await
+                .map_err(|error| certus_pki::Explain::explain(&error))
+            {
                 Ok(node) => return node,
                 // All nodes share an address, which may make 20 calls a second, so the start is spread out.
                 Err(why) if why.code == certus_pki::error_code::RATE_LIMITED => {

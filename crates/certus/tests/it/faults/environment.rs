@@ -107,7 +107,9 @@ fn daemons_and_commands_work_with_a_long_path() {
     until("the node answers", || world.run(&connections).code == 0, || worker.log());
     world.run(&["cert", "rotate", "--data-dir", &data_dir]).ok();
     let m1 = world.path(&m1).display().to_string();
-    world.run(&["cluster", "operator", "--data-dir", &m1, "--id", "cli-ann", "--home", "other"]).ok();
+    world
+        .run(&["cluster", "operators", "create", "--data-dir", &m1, "--id", "cli-ann", "--home", "other"])
+        .ok();
     assert_eq!((worker.end(), manager.end()), (0, 0));
 }
 

@@ -468,7 +468,7 @@ impl Stage {
         self.start_first();
         let world = &self.group.world;
         if world.run(&["node", "list"]).code != 0 {
-            world.run(&["cluster", "operator", "--data-dir", &id, "--force"]).ok();
+            world.run(&["cluster", "operators", "create", "--data-dir", &id, "--force"]).ok();
         }
         let approve = || world.run(&["approve", "--restored", "--yes"]);
         for worker in ["door", "web-1", "web-2"] {

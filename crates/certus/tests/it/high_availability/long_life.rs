@@ -40,7 +40,6 @@ fn a_cluster_lives_for_three_years() {
     let seed = named.unwrap_or_else(|| system_clock()().secs().unsigned_abs());
     println!("CERTUS_LIFE_SEED={seed}");
     let older = std::env::var_os("CERTUS_OTHER_VERSION").map(PathBuf::from);
-    let older_since = older.is_some().then(|| system_clock()());
     let events = Events::default();
     let mut group = events.during(Kind::ManagerChanges, "m2 and m3", || Group::of(3, older, &LIFETIMES));
     group.binary = None;
@@ -49,7 +48,6 @@ fn a_cluster_lives_for_three_years() {
     let mut sleepers = Sleepers::join(&group, &events, seed, LEFT + RECOVER_WITHIN);
     // The upgrade, if the managers began with an older version.
     for id in ["m1", "m2", "m3"] {
-        older_since.into_iter().for_each(|begin| events.since(begin, Kind::IsOlder, id));
         events.during(Kind::ManagerChanges, id, || {
             assert_eq!(group.take(id).end(), 0);
             group.start(id);

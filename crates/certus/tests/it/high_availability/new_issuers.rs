@@ -149,7 +149,7 @@ fn the_list_of_the_next_issuer_for_services_is_published_weeks_ahead() {
     let later = |time: &str| {
         world.advance_clock(time);
         let manager = world.start("m1", "manager start --accept-clock");
-        world.line("cluster operator --data-dir m1").ok();
+        world.line("cluster operators create --data-dir m1").ok();
         manager
     };
     let manager = later("340d");

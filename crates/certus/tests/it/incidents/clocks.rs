@@ -61,7 +61,8 @@ fn i5_one_command_ends_a_time_that_is_ahead_and_revives_nothing() {
         set_all(world, days * DAY);
         world.line("cluster clock --accept --data-dir m1").ok();
         if days > 90 {
-            let operator = || world.line("cluster operator --data-dir m1 --id ahead --force").code == 0;
+            let operator =
+                || world.line("cluster operators create --data-dir m1 --id ahead --force").code == 0;
             until("an operator of that time", operator, || group.logs());
         }
         until("a change", || world.line("token create").code == 0, || group.logs());
@@ -143,7 +144,7 @@ fn a_rotation_that_finishes_while_the_clocks_are_a_year_ahead_locks_nobody_out()
     set(&world, "clock", 0);
     world.line("cluster clock --accept --data-dir m1").ok();
     // An attempt before the next issuer signs takes the id with a certificate that is not valid yet.
-    let operator = || world.line("cluster operator --data-dir m1 --force").code == 0;
+    let operator = || world.line("cluster operators create --data-dir m1 --force").code == 0;
     until("an operator", operator, || manager.log());
     works(&world, "after");
 }
@@ -162,6 +163,6 @@ fn a_lone_manager_that_stops_before_it_stores_a_certificate_a_year_ahead_starts_
     set(&world, "clock", 0);
     world.line("cluster clock --accept --data-dir m1").ok();
     let _manager = world.start("m1", "manager start");
-    world.line("cluster operator --data-dir m1").ok();
+    world.line("cluster operators create --data-dir m1").ok();
     works(&world, "after");
 }

@@ -49,7 +49,7 @@ fn an_issuer_that_an_offline_root_cannot_replace_is_reported_and_the_hint_leads_
     // The last issuer ends after 40 days. Operators get 10 days, and nodes one.
     world.advance_clock("719h");
     let manager = world.start("m1", "manager start");
-    world.line("cluster operator --data-dir m1").ok();
+    world.line("cluster operators create --data-dir m1").ok();
     let is_promised = || status(&world)["now"].as_str() < until_then.as_str();
     assert!(is_promised());
     world.advance_clock("2h");

@@ -21,7 +21,7 @@ fn cluster() -> (World, crate::support::harness::Daemon) {
     world.run(&["cert", "ca", "--cn", "Ours", "-o", "certs"]).ok();
     issue(&world, "certs", "proxy.test", &["--key-type", "rsa2048"]);
     let manager = world.manager();
-    world.run(&["cluster", "operator", "--data-dir", "m1", "--id", "bob", "--home", "bob"]).ok();
+    world.run(&["cluster", "operators", "create", "--data-dir", "m1", "--id", "bob", "--home", "bob"]).ok();
     world.run(&["cluster", "bundle", "--output", "roots.pem"]).ok();
     (world, manager)
 }
@@ -221,7 +221,7 @@ fn openssl_and_curl_ask_a_manager() {
     let world = World::new();
     let (manager, port) = manager_for_others(&world);
     let url = format!("http://{port}");
-    world.run(&["cluster", "operator", "--data-dir", "m1", "--id", "bob", "--home", "bob"]).ok();
+    world.run(&["cluster", "operators", "create", "--data-dir", "m1", "--id", "bob", "--home", "bob"]).ok();
     let chain = std::fs::read_to_string(world.path("bob/certs/cli/client.crt")).unwrap();
     let (leaf, issuer) = chain.split_at(chain.rfind("-----BEGIN").unwrap());
     world.write("leaf.pem", leaf);

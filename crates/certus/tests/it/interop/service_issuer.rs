@@ -27,7 +27,7 @@ fn write_chains(world: &World) {
     let service = issuer.sign_cert(&plan, leaf_key.public_key(), serial(3), &issuer_key).unwrap();
     let (identity, sans) = ("spiffe://prod/manager/m1".parse().unwrap(), Vec::new());
     let plan = LeafPlan { identity, public_key: leaf_key.public_key().clone(), sans, validity };
-    let manager = issuer.sign_leaf(&plan, serial(4), &issuer_key).unwrap();
+    let manager = issuer.sign_leaf(certus_pki::NodeSubject::Id, &plan, serial(4), &issuer_key).unwrap();
     world.write("root.pem", &root.certificate().to_pem());
     for (file, leaf) in [("service.pem", service), ("manager.pem", manager)] {
         world.write(file, &(pem::encode(pem::CERTIFICATE, &leaf) + &issuer.certificate().to_pem()));

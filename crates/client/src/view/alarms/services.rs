@@ -11,7 +11,7 @@ impl Found<'_> {
         self.expired_services(outstanding);
         let expired = Vec::from_iter(outstanding.last_expired_services.iter().map(service_name));
         let by_hand = &outstanding.first_due_by_hand;
-        // Its name has another certificate, or the manager is older.
+        // Its name has another certificate.
         let has_expired =
             |cert: &v1::ServiceCert| at(cert.not_after) < self.now && !expired.contains(&service_name(cert));
         let due = [

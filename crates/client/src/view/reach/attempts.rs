@@ -136,7 +136,6 @@ impl Attempts<'_> {
         let renewed_at =
             if is_refusal(failure.code) { self.caller.issued_at.max(self.server.issued_at) } else { 0 };
         let changed_at = at(self.changed_at().max(renewed_at));
-        let is_partial = self.entry.iter().chain(&self.listener).any(|one| one.is_partial);
         let connected_at = at(self.caller.connected_at.max(self.server.connected_at));
         match failure.at {
             failed_at if failed_at < changed_at && is_of_settings(failure.code) => Outcome::Untested,
@@ -145,8 +144,6 @@ impl Attempts<'_> {
             }
             // A node that comes back gets the roots and revocations that it has missed.
             failed_at if failed_at < connected_at && is_refusal(failure.code) => Outcome::Doubtful,
-            // An older node does not say when its settings have changed.
-            _ if is_partial && is_of_settings(failure.code) => Outcome::Doubtful,
             _ => Outcome::Failed,
         }
     }

@@ -29,19 +29,12 @@ pub(super) struct Endpoint<'a> {
     /// The requirements for the other side's certificate, without `allow`.
     pub(super) policy: AcceptPolicy,
     pub(super) settings: v1::EndpointSettings,
-    /// True if an older node has reported it, so that `settings` are only the defaults.
-    pub(super) is_partial: bool,
 }
 
 impl<'a> Endpoint<'a> {
     pub(super) fn of(reported: &'a v1::Endpoint) -> Endpoint<'a> {
-        let v1::Endpoint { name, transport, address, peer, other_trust, .. } = reported;
-        let settings = reported.settings.clone().unwrap_or(v1::EndpointSettings {
-            carries_data: true,
-            own_certificate: *other_trust,
-            own_roots: *other_trust,
-            ..Default::default()
-        });
+        let v1::Endpoint { name, transport, address, peer, .. } = reported;
+        let settings = reported.settings.clone().unwrap_or_default();
         let required = reported.required_sans.iter().filter_map(|name| name.parse().ok()).collect();
         let keys =
             KeyPolicy::from_names(reported.key_types.iter().map(String::as_str)).unwrap_or(KeyPolicy::any());
@@ -60,7 +53,6 @@ impl<'a> Endpoint<'a> {
             allow: reported.allow.as_ref().and_then(condition_from_wire),
             policy: settings.server_name.parse::<San>().into_iter().fold(policy, AcceptPolicy::named),
             settings,
-            is_partial: reported.settings.is_none(),
         }
     }
 

@@ -70,10 +70,7 @@ impl Pair<'_> {
                     || has_name && (!is_misnamed && !has_met_other || listeners.iter().any(is_at))
                     || listeners.iter().any(|one| {
                         entry.is_direct(one)
-                            || is_at(one)
-                                && (one.settings.own_certificate
-                                    || entry.is_partial
-                                    || is_misnamed && is_left(one))
+                            || is_at(one) && (one.settings.own_certificate || is_misnamed && is_left(one))
                     })
             }
         }

@@ -88,7 +88,6 @@ impl Pair<'_> {
                     Expects::Agent => {
                         Step::new("peer", Unknown, format!("{text}; no report says whose key it expects"))
                     }
-                    _ if entry.is_partial => Step::new("peer", Unknown, format!("{text}; {OLDER}")),
                     _ if !entry.settings.carries_data => {
                         Step::new("peer", Yes, format!("{text}; without `listen`, it only keeps a link"))
                     }
@@ -144,7 +143,6 @@ impl Pair<'_> {
                 step(Unknown, ", which the workload's program may not speak")
                     .hint("plain TLS needs `transport: tcp`")
             }
-            _ if listener.is_partial => step(Unknown, &format!("; {OLDER}")),
             _ => step(Yes, ""),
         }
     }
@@ -278,8 +276,6 @@ impl Pair<'_> {
         certificate_step(entry, &self.caller, &self.server, is_own)
     }
 }
-
-const OLDER: &str = "its older version does not report all settings";
 
 /// Returns a step if `endpoint` of `owner` does not take the certificate of `other`, or may not. `is_own` is true if
 /// that is not the cluster's.

@@ -66,7 +66,7 @@ const BEHIND_PROXY: Change = |listener, settings| {
 
 #[test]
 fn each_setting_decides_or_is_named_as_unknown() {
-    let table: [(Change, Change, Verdict); 18] = [
+    let table: [(Change, Change, Verdict); 17] = [
         (SAME, SAME, Yes),
         (SAME, |_, settings| settings.carries_data = false, No),
         (|_, settings| settings.carries_data = false, |_, settings| settings.carries_data = false, Yes),
@@ -84,7 +84,6 @@ fn each_setting_decides_or_is_named_as_unknown() {
         (SAME, |listener, _| listener.allow = None, Unknown),
         (|entry, _| entry.peer = name("db-2"), SAME, No),
         (|entry, _| entry.peer = "ab".repeat(32), SAME, Unknown),
-        (SAME, |_, settings| settings.since = 0, Unknown),
     ];
     for (number, (entry, listener, expected)) in table.into_iter().enumerate() {
         assert_eq!(verdict(entry, listener, None), expected, "row {number}");

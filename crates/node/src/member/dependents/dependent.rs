@@ -251,7 +251,7 @@ impl Dependent {
         let request = self.order.request(Csr::make(&*key, "certus").map_err(|error| error.explain())?);
         let answer = self.all.0.api.node(async |mut node| node.certify(request).await).await;
         let certified = answer
-            .map_err(|error| certus_client::operator::explain_older(error.explain()))
+            .map_err(|error| error.explain())
             .and_then(|answer| Certified::new(key, answer.chain))
             .and_then(|certified| self.require_known_root(certified));
         // The managers never certify a key again that was revoked with a certificate whose answer was lost.

@@ -330,7 +330,7 @@ async fn fetch(
     wait: Duration,
 ) -> Result<v1::RevocationListSet, Diagnostic> {
     let wait_secs = u32::try_from(wait.as_secs()).unwrap_or(u32::MAX);
-    let request = v1::RevocationListsRequest { have, wait_secs, ..v1::RevocationListsRequest::default() };
+    let request = v1::RevocationListsRequest { have, wait_secs };
     let answer =
         api.cluster_within(wait + duration(CALL_TIMEOUT), async |mut c| c.revocation_lists(request).await);
     answer.await.map_err(|error| error.explain())

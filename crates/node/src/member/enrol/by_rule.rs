@@ -1,6 +1,6 @@
 //! Joins by an admission rule: pods, machines and logins with the token of an OpenID Connect issuer.
 
-use certus_client::api::{ByRule, JoinFirstError, JoinParameters, Joined, greet, join_first, until_answered};
+use certus_client::api::{ByRule, JoinError, JoinParameters, Joined, greet, join_first, until_answered};
 use certus_pki::diagnostic::in_shell;
 use certus_pki::jwt::PodToken;
 use certus_pki::token::Pin;
@@ -79,7 +79,7 @@ fn may_pass(error: &EnrolError) -> bool {
 }
 
 /// Replaces the hint for a wrong pin, which is about join tokens.
-fn failed(error: JoinFirstError) -> EnrolError {
+fn failed(error: JoinError) -> EnrolError {
     let error = EnrolError::from(error);
     match error.explain() {
         why if why.code == error_code::WRONG_PIN => EnrolError::ByRule(why.hint(

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use certus_client::api::{JoinError, JoinFirstError};
+use certus_client::api::JoinError;
 use certus_os::files::FileError;
 use certus_os::files::names::CREDENTIALS;
 use certus_pki::{Diagnostic, Explain, NodeId, Rejection, Role, error_code};
@@ -82,11 +82,11 @@ impl EnrolError {
     }
 }
 
-impl From<JoinFirstError> for EnrolError {
-    fn from(error: JoinFirstError) -> EnrolError {
+impl From<JoinError> for EnrolError {
+    fn from(error: JoinError) -> EnrolError {
         match error {
-            JoinFirstError::NoAddress => EnrolError::NoManager,
-            JoinFirstError::Join(error) => EnrolError::Join(error),
+            JoinError::NoAddress => EnrolError::NoManager,
+            error => EnrolError::Join(error),
         }
     }
 }

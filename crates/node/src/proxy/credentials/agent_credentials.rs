@@ -296,7 +296,7 @@ async fn load(
 ) -> Result<LoadedSources, Diagnostic> {
     let keys = OwnKeys::new(KeyPolicy::any());
     let start = async |source: Source, keys: OwnKeys| {
-        let started = source.start_held(keys, clock.clone()).await;
+        let started = source.start(keys, clock.clone()).await;
         started.map(Arc::new).map_err(|error| error.explain())
     };
     let configured = None;

@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::proxy::credentials::agent_credentials::OwnSources;
-use crate::proxy::credentials::crls::{Crls, ListHistory, list_warnings};
+use crate::proxy::credentials::crls::{ListHistory, list_warnings};
 use crate::proxy::credentials::issued::{Issued, Issuer, Succession, related_stand_in};
 use crate::proxy::credentials::last_good::{InForce, LastGood, Origin, Served, StandIn, User};
 use crate::proxy::credentials::material::{is_of_vault, label, source_of};
@@ -86,24 +86,26 @@ impl CredentialSpec {
     pub(crate) fn by(tls: &TlsSpec, plaintext: bool) -> CredentialSpec {
         // Without TLS no certificate is shown.
         let keys = if plaintext { KeyPolicy::any() } else { tls.keys };
-        CredentialSpec { user: None, spec: tls.material.clone(), acme: None, keys, crl: None, used_by: None }
+        CredentialSpec {
+            user: None,
+            spec: tls.material.clone(),
+            acme: None,
+            keys,
+            crl: tls.crl.clone(),
+            used_by: None,
+        }
     }
 
-    pub(crate) fn with_crl(self, crl: Option<&CrlSpec>) -> CredentialSpec {
-        CredentialSpec { crl: crl.cloned(), ..self }
-    }
-
-    pub(crate) fn by_peer(spec: &PeerSpec, crls: &Crls) -> CredentialSpec {
-        let wanted_spec = CredentialSpec::by(&spec.tls, spec.plaintext).with_crl(crls.peers.get(&spec.name));
+    pub(crate) fn by_peer(spec: &PeerSpec) -> CredentialSpec {
+        let wanted_spec = CredentialSpec::by(&spec.tls, spec.plaintext);
         CredentialSpec { used_by: Some(format!("peer {}", spec.name)), ..wanted_spec }
     }
 
-    pub(crate) fn by_listener(spec: &ListenerSpec, crls: &Crls) -> CredentialSpec {
+    pub(crate) fn by_listener(spec: &ListenerSpec) -> CredentialSpec {
         let wanted =
             |acme: &AcmeSpec| ListenerCertificate { spec: acme.clone(), address: spec.address.clone() };
         let user = (!spec.plaintext).then(|| User::listener(spec));
-        let wanted_spec =
-            CredentialSpec::by(&spec.tls, spec.plaintext).with_crl(crls.listeners.get(&spec.name));
+        let wanted_spec = CredentialSpec::by(&spec.tls, spec.plaintext);
         let used_by = Some(format!("listener {}", spec.name));
         CredentialSpec { user, used_by, acme: spec.acme.as_ref().map(wanted), ..wanted_spec }
     }
@@ -220,7 +222,7 @@ impl CredentialStore {
     /// # Errors
     /// A source cannot be used, or its certificate has a key of a kind that is not allowed.
     pub(crate) async fn credentials(&self, wanted_spec: &CredentialSpec) -> Result<Credentials, Diagnostic> {
-        let base = self.without_lists(&wanted_spec.clone().with_crl(None)).await?;
+        let base = self.without_lists(&CredentialSpec { crl: None, ..wanted_spec.clone() }).await?;
         let Some(crl) = &wanted_spec.crl else { return Ok(base) };
         let start = |stop| async move {
             let last = self.history.of(&crl.path);
@@ -340,7 +342,7 @@ impl CredentialStore {
     ) -> Result<Issued, Diagnostic> {
         let data_dir = self.issued.as_ref().map(|issued| issued.data_dir.as_path());
         let source = source_of(&wanted_spec.spec, data_dir).map_err(|error| error.explain())?;
-        let source = source.start_held(OwnKeys::new(wanted_spec.keys), self.own.clock().clone()).await;
+        let source = source.start(OwnKeys::new(wanted_spec.keys), self.own.clock().clone()).await;
         let source = Arc::new(source.map_err(|error| error.explain())?);
         let status = source.status();
         let reload = source.reload_trigger();
@@ -386,7 +388,7 @@ impl CredentialStore {
         let _starting = self.starting.lock().await;
         let mut others = self.others.lock();
         let bases: Vec<CredentialSpec> =
-            all.iter().map(|wanted_spec| wanted_spec.clone().with_crl(None)).collect();
+            all.iter().map(|wanted_spec| CredentialSpec { crl: None, ..wanted_spec.clone() }).collect();
         let used = others
             .iter()
             .filter(|other| other.wanted_spec.crl.is_some() && other.issued.credentials.is_used());

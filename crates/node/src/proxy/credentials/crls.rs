@@ -1,6 +1,5 @@
 //! The revocation lists against which listeners and peers check their peers.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,30 +13,17 @@ use crate::proxy::credentials::material::files_of;
 /// How many files that left the configuration keep their lists in memory.
 const FORMER_FILES_MAX: usize = 16;
 
-/// The files with revocation lists, by the names of listeners and peers. Each needs roots other than a
-/// cluster's.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Crls {
-    /// The CRL file of each listener.
-    pub listeners: BTreeMap<String, CrlSpec>,
-    /// The CRL file of each peer.
-    pub peers: BTreeMap<String, CrlSpec>,
-}
-
-impl Crls {
-    /// Reads a file as a start does, with the certificates of `material`. Returns the warnings. Blocks.
-    ///
-    /// # Errors
-    /// Why a node would not start with it.
-    pub fn check(
-        crl: &CrlSpec,
-        material: &MaterialSpec,
-        now: UnixTime,
-    ) -> Result<Vec<Diagnostic>, Diagnostic> {
-        let certificates = files_of(material).and_then(|files| files.read(now)).ok();
-        crl.check(certificates.as_ref(), now).map_err(|error| error.explain())
-    }
+/// Reads a CRL file as a start does, with the certificates of `material`. Returns the warnings. Blocks.
+///
+/// # Errors
+/// Why a node would not start with it.
+pub fn check_crl(
+    crl: &CrlSpec,
+    material: &MaterialSpec,
+    now: UnixTime,
+) -> Result<Vec<Diagnostic>, Diagnostic> {
+    let certificates = files_of(material).and_then(|files| files.read(now)).ok();
+    crl.check(certificates.as_ref(), now).map_err(|error| error.explain())
 }
 
 /// The last accepted lists of each file. They outlive the sources, which a reload may replace. Clones share

@@ -110,7 +110,7 @@ async fn stored(keeper: &Keeper, clock: &Clock) -> Option<Watch> {
     let path = Some(keeper.credentials_path()).filter(|path| path.exists())?;
     // Not as a bundle: the CA's chain must never become a trusted root for client certificates.
     let source = FileSource::new(FilePaths::separate(&path, &path, None::<PathBuf>), Needs::IDENTITY).ok()?;
-    let started = Source::from(source).start(clock.clone()).await;
+    let started = Source::from(source).start(certus_sources::OwnKeys::default(), clock.clone()).await;
     let started = started.inspect_err(|error| {
         let why = error.explain();
         tracing::warn!(code = %why.code, %why, "cannot use the stored certificate of an ACME CA");
@@ -134,9 +134,9 @@ async fn first_of_vault(spec: MaterialSpec, data_dir: PathBuf, keys: OwnKeys, cl
     loop {
         let started = match source_of(&spec, Some(&data_dir)) {
             Ok(Source::Vault(vault)) => {
-                Source::Vault(vault.patient()).start_held(keys.clone(), clock.clone()).await
+                Source::Vault(vault.patient()).start(keys.clone(), clock.clone()).await
             }
-            Ok(source) => source.start_held(keys.clone(), clock.clone()).await,
+            Ok(source) => source.start(keys.clone(), clock.clone()).await,
             Err(error) => Err(error),
         };
         match started.map_err(|error| error.explain()) {
@@ -190,7 +190,7 @@ impl Succession {
         if ca.is_some() {
             let source = source_of(&MaterialSpec { ca, ..MaterialSpec::default() }, None);
             let source = source.map_err(|error| error.explain())?;
-            let source = source.start(clock.clone()).await;
+            let source = source.start(certus_sources::OwnKeys::default(), clock.clone()).await;
             roots.push(Arc::new(source.map_err(|error| error.explain())?));
         }
         let lends_identity = stand_in.as_ref().is_some_and(|stand_in| stand_in.last_good.is_of_cluster());

@@ -164,7 +164,10 @@ impl LastGood {
             Origin::Vault { file, .. } => FilePaths::bundle(file),
         };
         let source = Source::from(FileSource::new(paths, Needs::IDENTITY).ok()?);
-        Some(LastGood::of(origin, &source.start(clock.clone()).await.ok()?))
+        Some(LastGood::of(
+            origin,
+            &source.start(certus_sources::OwnKeys::default(), clock.clone()).await.ok()?,
+        ))
     }
 
     /// Combines this certificate with the roots that the new configuration names in `ca`. None if it has
@@ -200,7 +203,7 @@ impl LastGood {
             true => None,
             false => {
                 let source = Source::from(files_of(&spec).ok()?.with_revocations(revocations));
-                Some(Arc::new(source.start(clock.clone()).await.ok()?))
+                Some(Arc::new(source.start(certus_sources::OwnKeys::default(), clock.clone()).await.ok()?))
             }
         };
         Some(StandIn { last_good: self, source })

@@ -34,11 +34,6 @@ impl Match {
         Match::of(same_address, same_name, address, known == spec)
     }
 
-    /// Takes a difference outside the specifications into account.
-    pub(crate) fn changed_if(self, differs: bool) -> Match {
-        if differs { self.min(Match::Name) } else { self }
-    }
-
     fn of(same_address: bool, same_name: bool, address: &str, equal: bool) -> Option<Match> {
         match (same_address, same_name) {
             (false, _) => None,

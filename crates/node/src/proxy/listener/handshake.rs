@@ -199,7 +199,10 @@ impl Inbound {
         };
         let began = Instant::now();
         let handshake = self.handshakes.reserve().await?;
-        let outcome = handshake.run(self.server.accept_naming(peeked, &mut refused.name)).await?;
+        let outcome = handshake.run(self.server.accept(peeked)).await?.map_err(|failed| {
+            refused.name = failed.client;
+            failed.cause
+        });
         refused.has_left = matches!(outcome, Err(HandshakeError::Io { .. }));
         if matches!(outcome, Err(HandshakeError::AcmeValidation)) {
             tracing::info!(name = self.spec.name, from = %addresses.from, "an ACME CA validated a name");

@@ -196,10 +196,9 @@ async fn handshake(
 ) -> Option<QuicConnection> {
     let streams = inbound.spec.limits.streams;
     let began = Instant::now();
-    let mut refused = None;
     let handshake = async {
         let handshake = inbound.handshakes.reserve().await?;
-        handshake.run(inbound.server.accept_quic_naming(*incoming, streams, &mut refused)).await
+        handshake.run(inbound.server.accept_quic(*incoming, streams)).await
     };
     let outcome = tokio::select! {
         () = shutdown.ending.cancelled() => return None,
@@ -207,6 +206,8 @@ async fn handshake(
         outcome = handshake => outcome,
     };
     let outcome = outcome.map_err(|why| inbound.failed(from, "", why)).ok()?;
+    let refused = outcome.as_ref().err().and_then(|failed| failed.client.clone());
+    let outcome = outcome.map_err(|failed| failed.cause);
     inbound.context.metrics.time_handshake(Side::Server, began, &outcome);
     inbound.context.metrics.handshake(Side::Server, outcome.as_ref().map(drop));
     outcome.map_err(|error| inbound.failed(from, &refused.unwrap_or_default(), error.explain())).ok()

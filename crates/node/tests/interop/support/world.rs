@@ -8,7 +8,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use certus_forge::{Ca, Eku, Leaf, LeafSpec};
 use certus_node::{
-    AgentOptions, Backend, Failure, ListenerSpec, MaterialSpec, Node, PeerId, PeerSpec, Pem, Transport,
+    Backend, Failure, ListenerSpec, MaterialSpec, Node, NodeBuilder, PeerId, PeerSpec, Pem, Settings,
+    Transport,
 };
 use certus_pki::Allow;
 use certus_tls::Versions;
@@ -97,10 +98,13 @@ impl World {
         listeners: Vec<ListenerSpec>,
         peers: Vec<PeerSpec>,
     ) -> Running<'_> {
-        let mut options = AgentOptions::new(self.path(&format!("node-{number}")));
+        let mut options = Settings::default();
         options.material = self.named(name);
         (options.listeners, options.peers) = (listeners, peers);
-        let node = self.runtime.block_on(Node::start_agent(options)).unwrap();
+        let node = self
+            .runtime
+            .block_on(NodeBuilder::agent(self.path(&format!("node-{number}"))).settings(options).start())
+            .unwrap();
         Running { world: self, node }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_node::api::join_any;
-use certus_node::{Api, ApiError, JoinError, Node, NodeDir, NodeOptions};
+use certus_node::{Api, ApiError, JoinError, Node, NodeDir};
 use certus_pki::{Change, Diagnostic, Explain, Role, error_code};
 use certus_wire::v1;
 
@@ -112,7 +112,7 @@ async fn a_join_passes_over_whoever_is_none() {
     let both = [world.first.address.to_string(), world.second.address.to_string()];
     world.first.seen(|seen| seen.refuse = Some(Diagnostic::new(error_code::TOKEN_EXPIRED, "expired")));
     let refused = soon("a join", join_any(&both, &token, Role::Worker, &id, &key, &clock)).await;
-    let refused = refused.err().flatten().map(|error: JoinError| error.explain().code);
+    let refused = refused.err().map(|error: JoinError| error.explain().code);
     assert_eq!(refused, Some(error_code::TOKEN_EXPIRED));
     assert_eq!(world.second.seen(|seen| seen.joins.len()), 1);
 }
@@ -307,7 +307,7 @@ async fn no_call_is_lost_while_managers_are_killed_in_turn() {
 async fn worker(authority: &Authority, first: &Manager, addresses: Vec<String>) -> (Node, tempfile::TempDir) {
     let temp = tempfile::tempdir().unwrap();
     let mut options = options(authority, first, temp.path());
-    options.managers = addresses;
+    options.settings.managers = addresses;
     (start(options).await, temp)
 }
 
@@ -382,9 +382,8 @@ async fn what_managers_say_of_their_addresses_is_kept_and_used_at_the_next_start
     // And so does the next start, which is told nothing, or only of the one that is gone.
     for managers in [Vec::new(), told.clone()] {
         let streams_before = streams(&second);
-        let mut again = NodeOptions::new(temp.path().join("w1"), Role::Worker);
-        again.clock = authority.clock();
-        again.managers = managers;
+        let mut again = super::life_cycle::again(&options(&authority, &second, temp.path()));
+        again.settings.managers = managers;
         let node = start(again).await;
         until("it watches the other again", || streams(&second) > streams_before).await;
         soon("the end", node.shutdown()).await;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use certus_node::{NodeOptions, OnStale, Transport};
+use super::life_cycle::WorkerOptions;
+use certus_node::{OnStale, Transport};
 use certus_pki::Change;
 use test_requirements::{free_address, invariant};
 use tokio::net::TcpStream;
@@ -22,7 +23,7 @@ const DELAY: Duration = Duration::from_millis(300);
 struct Stopped {
     authority: Arc<Authority>,
     manager: Manager,
-    options: NodeOptions,
+    options: WorkerOptions,
     caller: End,
     _temp: tempfile::TempDir,
 }
@@ -34,8 +35,8 @@ async fn stopped(transport: Transport) -> Stopped {
     let mut options = options(&authority, &manager, temp.path());
     soon("the end", start(options.clone()).await.shutdown()).await;
     let address = free_address();
-    options.listeners = vec![listener(transport, tcp(echo().await), &["spiffe://prod/worker/*"])];
-    options.listeners[0].address = address.to_string();
+    options.settings.listeners = vec![listener(transport, tcp(echo().await), &["spiffe://prod/worker/*"])];
+    options.settings.listeners[0].address = address.to_string();
     let caller = reaching(&authority, transport, "worker/web-2", address).await;
     Stopped { authority, manager, options, caller, _temp: temp }
 }
@@ -51,7 +52,7 @@ async fn i10_a_start_admits_nobody_who_was_revoked_meanwhile() {
         [(Transport::Tcp, OnStale::Open), (Transport::Quic, OnStale::Open), (Transport::Tcp, OnStale::Closed)]
     {
         let Stopped { authority, manager, mut options, caller, _temp } = stopped(transport).await;
-        options.staleness.then = on_stale;
+        options.settings.staleness.then = on_stale;
         let leaf = caller.publisher.current().identity().unwrap().leaf().clone();
         let epoch = manager.commit(vec![Change::Revoked(authority.revocation(&leaf))]);
         let slow = CancellationToken::new();

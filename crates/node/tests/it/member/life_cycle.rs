@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use certus_node::{Backend, Node, NodeConfig, NodeOptions, OnStale, Staleness, StartError, Transport};
-use certus_pki::{Change, Diagnostic, Directive, Epoch, Explain, Lifetime, Role, Sha256, error_code};
+use certus_node::{Backend, Node, NodeBuilder, OnStale, Settings, Staleness, StartError, Transport};
+use certus_pki::{Change, Diagnostic, Directive, Epoch, Explain, Lifetime, Sha256, error_code};
 use tokio::net::TcpStream;
 
 use crate::support::authority::Authority;
@@ -13,27 +13,44 @@ use crate::support::manager::Manager;
 use crate::support::world::{End, echo, listener, ping, to};
 use crate::support::{soon, until};
 
-pub(crate) fn options(authority: &Authority, manager: &Manager, dir: &Path) -> NodeOptions {
-    let mut options = NodeOptions::new(dir.join("w1"), Role::Worker);
-    options.id = Some("web-1".parse().unwrap());
-    options.managers = vec![manager.address.to_string()];
-    options.token = Some(manager.token());
-    options.clock = authority.clock();
-    options
+#[derive(Clone)]
+pub(crate) struct WorkerOptions {
+    pub(crate) data_dir: std::path::PathBuf,
+    pub(crate) id: Option<certus_pki::NodeId>,
+    pub(crate) token: Option<certus_pki::JoinToken>,
+    pub(crate) clock: certus_tls::Clock,
+    pub(crate) settings: Settings,
 }
 
-pub(crate) async fn start(options: NodeOptions) -> Node {
-    match soon("a start", Node::start(options)).await {
+impl WorkerOptions {
+    pub(crate) async fn start(self) -> Result<Node, StartError> {
+        NodeBuilder::worker(self.data_dir)
+            .id(self.id)
+            .token(self.token)
+            .clock(self.clock)
+            .settings(self.settings)
+            .start()
+            .await
+    }
+}
+
+pub(crate) fn options(authority: &Authority, manager: &Manager, dir: &Path) -> WorkerOptions {
+    let mut settings = Settings::default();
+    settings.managers = vec![manager.address.to_string()];
+    let (id, token) = (Some("web-1".parse().unwrap()), Some(manager.token()));
+    WorkerOptions { data_dir: dir.join("w1"), id, token, clock: authority.clock(), settings }
+}
+
+pub(crate) async fn start(options: WorkerOptions) -> Node {
+    match soon("a start", options.start()).await {
         Ok(node) => node,
         Err(error) => panic!("{}", error.explain()),
     }
 }
 
-/// What a restart is told: the data directory and the role.
-fn again(options: &NodeOptions) -> NodeOptions {
-    let mut again = NodeOptions::new(&options.data_dir, Role::Worker);
-    again.clock = options.clock.clone();
-    again
+/// The options of a restart: only the data directory.
+pub(crate) fn again(options: &WorkerOptions) -> WorkerOptions {
+    WorkerOptions { id: None, token: None, settings: Settings::default(), ..options.clone() }
 }
 
 fn key_of(node: &Node) -> Sha256 {
@@ -45,10 +62,10 @@ fn epoch_of(node: &Node) -> Epoch {
 }
 
 /// A node that serves an echo to `web-2`, that peer, and a connection through both.
-async fn carrying(options: NodeOptions, authority: &Authority) -> (Node, End, TcpStream) {
+async fn carrying(options: WorkerOptions, authority: &Authority) -> (Node, End, TcpStream) {
     let mut options = options;
     let forward = Backend::Tcp(echo().await.to_string());
-    options.listeners = vec![listener(Transport::Tcp, forward, &["spiffe://prod/worker/web-2"])];
+    options.settings.listeners = vec![listener(Transport::Tcp, forward, &["spiffe://prod/worker/web-2"])];
     let node = start(options).await;
     let to_node = vec![to(authority, Transport::Tcp, "worker/web-1", node.bound("web").unwrap())];
     let two = End::new(authority.publisher("worker/web-2"), vec![], to_node).await;
@@ -68,7 +85,7 @@ async fn a_node_joins_once_and_starts_again_with_what_it_kept() {
     let key = key_of(&node);
     until("it watches", || manager.seen(|seen| seen.resumed_from.len()) == 1).await;
     // The directory is its own.
-    let second = Node::start(again(&options)).await.err().unwrap();
+    let second = again(&options).start().await.err().unwrap();
     assert_eq!(second.explain().code, error_code::DIRECTORY_IN_USE);
     soon("the end", node.shutdown()).await;
 
@@ -84,7 +101,7 @@ async fn a_join_whose_answer_was_lost_is_repeated_with_the_same_key() {
     let manager = Manager::start(&authority);
     manager.seen(|seen| seen.lose_answer = true);
     let options = options(&authority, &manager, temp.path());
-    let error = soon("a start", Node::start(options.clone())).await.err().unwrap();
+    let error = soon("a start", options.clone().start()).await.err().unwrap();
     assert!(error.is_passing(), "{}", error.explain());
     start(options).await;
     let joins = manager.seen(|seen| std::mem::take(&mut seen.joins));
@@ -99,19 +116,19 @@ async fn who_cannot_start_is_told_what_to_do() {
     let (authority, temp) = (Arc::new(Authority::new("prod")), tempfile::tempdir().unwrap());
     let manager = Manager::start(&authority);
     let told = options(&authority, &manager, temp.path());
-    let explain = async |options: NodeOptions| -> (Diagnostic, bool) {
-        let error: StartError = soon("a start", Node::start(options)).await.err().unwrap();
+    let explain = async |options: WorkerOptions| -> (Diagnostic, bool) {
+        let error: StartError = soon("a start", options.start()).await.err().unwrap();
         (error.explain(), error.is_passing())
     };
-    let nobody = explain(NodeOptions { token: None, ..told.clone() }).await.0;
+    let nobody = explain(WorkerOptions { token: None, ..told.clone() }).await.0;
     assert_eq!(nobody.code, error_code::NOT_ENROLLED);
     assert!(nobody.hint.unwrap().contains("certus token create --role worker --id web-1"));
-    let unnamed = explain(NodeOptions { id: None, ..told.clone() }).await.0;
+    let unnamed = explain(WorkerOptions { id: None, ..told.clone() }).await.0;
     assert_eq!(
         (unnamed.code, unnamed.hint.unwrap()),
         (error_code::NOT_ENROLLED, "select one with --id ID".into())
     );
-    let lost = explain(NodeOptions { managers: Vec::new(), ..told.clone() }).await.0;
+    let lost = explain(WorkerOptions { settings: Settings::default(), ..told.clone() }).await.0;
     assert_eq!(lost.code, error_code::UNREACHABLE);
     manager.seen(|seen| seen.refuse = Some(Diagnostic::new(error_code::TOKEN_USED_UP, "used up")));
     let (refused, passing) = explain(told.clone()).await;
@@ -121,7 +138,7 @@ async fn who_cannot_start_is_told_what_to_do() {
     let machine = authority.clock();
     let behind = Arc::new(move || certus_pki::UnixTime::from_secs(machine().secs() - 86_400));
     // It runs, because the clock may be corrected, or a manager may replace a certificate from the future.
-    let node = start(NodeOptions { clock: behind, ..again(&told) }).await;
+    let node = start(WorkerOptions { clock: behind, ..again(&told) }).await;
     let early = node.reasons().remove(0);
     soon("the end", node.shutdown()).await;
     assert_eq!(early.code, error_code::OWN_CERTIFICATE);
@@ -338,7 +355,7 @@ async fn a_removed_node_says_so_and_asks_no_more() {
     assert_eq!(manager.seen(|seen| seen.renewals.len()), 0);
     soon("the end", node.shutdown()).await;
     // Started again it knows, and a new token admits it again.
-    let error = soon("a start", Node::start(again(&told))).await.err().unwrap();
+    let error = soon("a start", again(&told).start()).await.err().unwrap();
     assert_eq!(error.explain().code, error_code::REMOVED);
     start(told).await;
 }
@@ -356,16 +373,17 @@ async fn i9_another_rule_for_stale_trust_holds_at_once() {
     until("it heard of a change", || epoch_of(&node) == epoch).await;
     manager.kill();
     authority.pass(Lifetime::from_hours(2));
-    let by = |then, managers: &[&str]| NodeConfig {
-        staleness: Staleness { then, ..Staleness::default() },
-        managers: managers.iter().map(ToString::to_string).collect(),
-        ..NodeConfig::default()
+    let by = |then, managers: &[&str]| {
+        let mut settings = Settings::default();
+        settings.staleness = Staleness { then, ..Staleness::default() };
+        settings.managers = managers.iter().map(ToString::to_string).collect();
+        settings
     };
     let is_closed = || node.reasons().iter().any(|why| why.code == error_code::TRUST_STALE);
     assert!(!is_closed());
-    node.reconfigure(by(OnStale::Closed, &["127.0.0.1:1"])).await.unwrap();
+    node.apply(by(OnStale::Closed, &["127.0.0.1:1"])).await.unwrap();
     until("nobody is accepted", is_closed).await;
-    node.reconfigure(by(OnStale::Open, &[])).await.unwrap();
+    node.apply(by(OnStale::Open, &[])).await.unwrap();
     until("they are again", || !is_closed()).await;
     soon("the end", node.shutdown()).await;
     assert_eq!(certus_node::NodeDir::open(&options.data_dir).unwrap().managers().unwrap(), ["127.0.0.1:1"]);

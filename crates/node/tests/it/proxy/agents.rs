@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use certus_node::{
-    AgentKey, AgentOptions, E2e, Failure, ListenerSpec, Node, PeerId, PeerSpec, TlsSpec, Transport,
+    AgentKey, E2e, Failure, ListenerSpec, Node, NodeBuilder, PeerId, PeerSpec, Settings, TlsSpec, Transport,
 };
 use certus_pki::{AgentId, ErrorCode, error_code};
 use tempfile::TempDir;
@@ -24,8 +24,12 @@ use crate::support::world::{
 /// An agent in a directory of its own.
 struct Agent {
     node: Node,
+    /// Turns the text of a candidate into settings.
+    parser: std::sync::Arc<parking_lot::Mutex<Option<Parser>>>,
     _dir: TempDir,
 }
+
+type Parser = Box<dyn Fn(&str) -> Settings + Send>;
 
 impl Agent {
     /// One of which nothing is configured.
@@ -33,11 +37,15 @@ impl Agent {
         Agent::with(|_| {}).await
     }
 
-    async fn with(options: impl FnOnce(&mut AgentOptions)) -> Agent {
+    async fn with(options: impl FnOnce(&mut Settings)) -> Agent {
         let dir = tempfile::tempdir().unwrap();
-        let mut told = AgentOptions::new(dir.path());
+        let mut told = Settings::default();
         options(&mut told);
-        Agent { node: Node::start_agent(told).await.unwrap(), _dir: dir }
+        let parser = std::sync::Arc::new(parking_lot::Mutex::new(None::<Parser>));
+        let shared = parser.clone();
+        let agent =
+            NodeBuilder::agent(dir.path()).parser(move |text, _| Ok(shared.lock().as_ref().unwrap()(text)));
+        Agent { node: agent.settings(told).start().await.unwrap(), parser, _dir: dir }
     }
 
     fn port(&self) -> SocketAddr {
@@ -114,10 +122,10 @@ async fn two_agents_of_which_nothing_is_configured_carry() {
 #[tokio::test]
 async fn the_id_stays_the_same_in_the_same_directory() {
     let dir = tempfile::tempdir().unwrap();
-    let first = Node::start_agent(AgentOptions::new(dir.path())).await.unwrap();
+    let first = NodeBuilder::agent(dir.path()).start().await.unwrap();
     let id = first.agent_id();
     first.shutdown().await;
-    let again = Node::start_agent(AgentOptions::new(dir.path())).await.unwrap();
+    let again = NodeBuilder::agent(dir.path()).start().await.unwrap();
     assert_eq!(again.agent_id(), id);
     assert_eq!(again.name(), id.to_string());
 }

@@ -14,7 +14,7 @@ use std::process::{Child, Command, Stdio};
 
 use certus_forge::{Ca, LeafSpec};
 use certus_node::{
-    AgentOptions, ListenerSpec, MaterialSpec, Mtls, Node, PeerId, PeerSpec, Pem, TlsSpec, Transport,
+    ListenerSpec, MaterialSpec, Mtls, Node, NodeBuilder, PeerId, PeerSpec, Pem, Settings, TlsSpec, Transport,
 };
 use tempfile::TempDir;
 use tokio::net::TcpStream;
@@ -93,10 +93,13 @@ impl Besieged {
     async fn friend(&self) -> Friend {
         let dir = tempfile::tempdir().unwrap();
         let leaf = LeafSpec { dns: vec!["web.mesh".into()], ..LeafSpec::named("web") };
-        let mut options = AgentOptions::new(dir.path().join("node"));
+        let mut options = Settings::default();
         options.material = material(dir.path(), &self.ca, &leaf);
         options.peers = Transport::ALL.iter().map(|transport| self.peer(*transport)).collect();
-        Friend { node: Node::start_agent(options).await.unwrap(), _dir: dir }
+        Friend {
+            node: NodeBuilder::agent(dir.path().join("node")).settings(options).start().await.unwrap(),
+            _dir: dir,
+        }
     }
 
     fn peer(&self, transport: Transport) -> PeerSpec {
@@ -176,7 +179,7 @@ async fn served(port: SocketAddr) -> TcpStream {
 async fn the_besieged() {
     let Some(dir) = std::env::var_os(PLACE).map(PathBuf::from) else { return };
     let forward: SocketAddr = fs::read_to_string(dir.join("forward")).unwrap().parse().unwrap();
-    let mut options = AgentOptions::new(dir.join("node"));
+    let mut options = Settings::default();
     options.material = material_in(&dir);
     let listener = |transport: Transport| {
         let mut spec = ListenerSpec::new(
@@ -190,7 +193,7 @@ async fn the_besieged() {
         spec
     };
     options.listeners = Transport::ALL.into_iter().map(listener).collect();
-    let node = Node::start_agent(options).await.unwrap();
+    let node = NodeBuilder::agent(dir.join("node")).settings(options).start().await.unwrap();
     let port = |transport: &Transport| node.bound(transport.as_str()).unwrap().to_string();
     let ports: Vec<String> = Transport::ALL.iter().map(port).collect();
     fs::write(dir.join("ports.new"), ports.join("\n")).unwrap();

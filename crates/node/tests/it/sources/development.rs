@@ -31,7 +31,7 @@ async fn two_processes_that_start_at_once_have_one_ca() {
     let root = fs::read_to_string(certs.join("ca-cert.pem")).unwrap();
     for id in ["one", "two", "three"] {
         let source = Development::new(&certs, id, None, []).ok().unwrap();
-        let watch = Source::from(source).start(system_clock()).await.ok().unwrap();
+        let watch = Source::from(source).start(Default::default(), system_clock()).await.ok().unwrap();
         let current = watch.current();
         assert!(current.concerns(system_clock()()).is_empty(), "the one CA vouches for {id}");
         let mine = certus_pki::pem::encode("CERTIFICATE", current.roots()[0].der());
@@ -52,7 +52,7 @@ fn a_node_in_a_process_of_its_own() {
 async fn a_node_gets_a_new_certificate_when_another_made_the_ca_anew() {
     let (dir, time) = (tempfile::tempdir().unwrap(), Time::new());
     let source = |id| Development::new(dir.path(), id, None, []).ok().unwrap();
-    let watch = Source::from(source("one")).start(time.clock()).await.ok().unwrap();
+    let watch = Source::from(source("one")).start(Default::default(), time.clock()).await.ok().unwrap();
     let first = watch.current();
     let later = NOW + 300 * 86_400;
     let other = source("two").ensure(UnixTime::from_secs(later)).ok().unwrap();

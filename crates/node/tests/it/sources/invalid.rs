@@ -129,7 +129,7 @@ async fn a_bad_start_is_refused_with_the_file_and_the_line() {
     let (files, time) = (Files::new(), Time::new());
     let cut = files.root.pem.replace("-----END CERTIFICATE-----", "");
     files.put("ca.crt", &format!("# ours\n{cut}"));
-    let error = Source::from(files.polled()).start(time.clock()).await.err().unwrap();
+    let error = Source::from(files.polled()).start(Default::default(), time.clock()).await.err().unwrap();
     assert!(matches!(error, SourceError::Material { .. }));
     let told = error.explain();
     assert!(told.message.contains("line 2"), "{told}");
@@ -141,7 +141,8 @@ async fn a_bad_start_is_refused_with_the_file_and_the_line() {
 async fn a_group_may_read_where_that_is_said() {
     let (files, time) = (Files::new(), Time::new());
     fs::set_permissions(files.path("node.key"), fs::Permissions::from_mode(0o440)).unwrap();
-    let error = Source::from(files.polled()).start(time.clock()).await.err().unwrap().explain();
+    let error =
+        Source::from(files.polled()).start(Default::default(), time.clock()).await.err().unwrap().explain();
     assert_eq!(error.code, error_code::FILE_MODE);
     assert!(error.hint.unwrap().contains("chmod 600"));
     start(files.polled().allow_group_read(true), &time).await;

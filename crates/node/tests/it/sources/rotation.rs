@@ -204,8 +204,11 @@ async fn what_cannot_rotate_sounds_its_alarm_in_time() {
 #[tokio::test]
 async fn an_ephemeral_certificate_is_renewed_before_it_ends() {
     let time = Time::new();
-    let watch =
-        Source::from(Ephemeral::new("node", []).ok().unwrap()).start(time.clock()).await.ok().unwrap();
+    let watch = Source::from(Ephemeral::new("node", []).ok().unwrap())
+        .start(Default::default(), time.clock())
+        .await
+        .ok()
+        .unwrap();
     let first = watch.current();
     time.set(Ephemeral::due_at(&first).unwrap().secs());
     watch.reload();
@@ -216,7 +219,7 @@ async fn an_ephemeral_certificate_is_renewed_before_it_ends() {
 #[tokio::test]
 async fn an_unset_variable_is_named_at_start() {
     let source = EnvSource::named("CERTUS_TEST_NO_SUCH_CERT", "B", "C", Needs::IDENTITY);
-    let error = Source::from(source).start(Time::new().clock()).await.err().unwrap();
+    let error = Source::from(source).start(Default::default(), Time::new().clock()).await.err().unwrap();
     assert!(error.to_string().contains("CERTUS_TEST_NO_SUCH_CERT"), "{error}");
 }
 

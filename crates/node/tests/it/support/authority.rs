@@ -76,7 +76,10 @@ impl Authority {
         };
         let mut serial = [0x55; 16];
         serial[8..].copy_from_slice(&self.serials.fetch_add(1, Ordering::Relaxed).to_be_bytes());
-        let leaf = self.issuer.sign_leaf(&plan, Serial::from_random(serial), &self.issuer_key).unwrap();
+        let leaf = self
+            .issuer
+            .sign_leaf(certus_pki::NodeSubject::Id, &plan, Serial::from_random(serial), &self.issuer_key)
+            .unwrap();
         vec![leaf, self.issuer.certificate().der.clone()]
     }
 

@@ -204,7 +204,9 @@ mod tests {
         let (public_key, sans) = (key().public_key().clone(), Vec::new());
         let validity = Validity::starting(NOW, Lifetime::from_days(90));
         let plan = LeafPlan { identity, public_key, sans, validity };
-        let forged = issuer.sign_leaf(&plan, Serial::from_random([4; 16]), &issuer_key).unwrap();
+        let forged = issuer
+            .sign_leaf(crate::NodeSubject::Id, &plan, Serial::from_random([4; 16]), &issuer_key)
+            .unwrap();
         let trusted = Root::from_der(&root.certificate().der).unwrap();
         let bundle = Bundle::new("prod".parse().unwrap(), Epoch::default(), vec![trusted], [], []);
         let chain = [&forged[..], &issuer.certificate().der];

@@ -71,7 +71,7 @@ impl Ca {
             sans: Vec::new(),
             validity: Validity::starting(NOW, Lifetime::from_days(1)),
         };
-        let leaf = self.certificate.sign_leaf(&plan, serial(), &self.key).unwrap();
+        let leaf = self.certificate.sign_leaf(crate::NodeSubject::Id, &plan, serial(), &self.key).unwrap();
         vec![leaf, self.certificate.certificate().der.clone()]
     }
 }

@@ -1,26 +1,21 @@
 //! Lists blocks, and reads the requests that set and end them.
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{
-    AddressClaims, AnyToken, Block, BlockTarget, Command, LifeCycleCommand, ServiceCommand, Target,
-    TokenSubject,
-};
+use certus_ca::{AddressClaims, Block, BlockTarget, LifeCycleCommand, TokenSubject};
 use certus_pki::escape::shorten;
-use certus_pki::{Diagnostic, Feature, Grant, NodeId, Reason, Role, SpiffeId, UnixTime, error_code};
+use certus_pki::{Diagnostic, Grant, NodeId, Role, SpiffeId, error_code};
 use certus_wire::v1::{self, block_target::Kind};
 use tonic::Status;
 
 use super::Cluster;
 use crate::api::page::{cursor, page_of};
 use crate::api::{refuse, resolve_name};
-use crate::state::features::{WITHDRAWAL_FEATURES, adoption_of, commands_to_use, use_feature};
 
 impl Cluster {
     pub(super) fn blocks(&self, request: &v1::ListRequest) -> Result<v1::BlockList, Status> {
         let (after, limit) = page_of(&request.after, request.limit);
-        let now = self.context.state.now();
         let read = self.context.state.scan(|view| {
-            let page = certus_ca::blocks(view, after.as_ref(), limit, now)?;
+            let page = certus_ca::blocks(view, after.as_ref(), limit)?;
             let addresses = certus_ca::unmatched_addresses(view)?;
             let blocks = page.items.into_iter().map(|block| {
                 let unmatched = matches!(&block.target, BlockTarget::Address(own) if addresses.contains(own));
@@ -99,75 +94,6 @@ impl Cluster {
         };
         Err(refuse(&why))
     }
-
-    /// Enables the features without which one of `commands` would not be final. For a dry run it changes nothing, and
-    /// returns the commands that would enable them.
-    pub(super) async fn use_withdrawals(
-        &self,
-        commands: &[Command],
-        is_dry_run: bool,
-    ) -> Result<Vec<Command>, Status> {
-        let adoption = self.use_blocks(commands, is_dry_run).await?;
-        Ok([adoption, self.use_safe_defaults(commands, is_dry_run).await?].concat())
-    }
-
-    /// Enables the feature `safe-defaults` if it changes the effects of `commands`; otherwise an upgrade can still be
-    /// undone. While a manager is older or away, a withdrawal goes on without it, and its effects name what stays open.
-    async fn use_safe_defaults(
-        &self,
-        commands: &[Command],
-        is_dry_run: bool,
-    ) -> Result<Vec<Command>, Status> {
-        let (managers, state) = (&self.context.managers, &self.context.state);
-        if state.uses(Feature::SafeDefaults).map_err(|error| refuse(&error))? {
-            return Ok(Vec::new());
-        }
-        let features = [&WITHDRAWAL_FEATURES[..], &[Feature::GrantedNames, Feature::SafeDefaults]].concat();
-        let adoption = commands_to_use(managers, &features).map_err(|error| refuse(&error))?;
-        let without = state.preview(&[&adoption[..features.len() - 1], commands].concat()).await;
-        match (without, state.preview(&[&adoption[..], commands].concat()).await) {
-            (Ok(_), Err(refused)) => return Err(refuse(&refused)),
-            (without, Ok(with)) if without.as_ref().ok() != Some(&with) => {}
-            _ => return Ok(Vec::new()),
-        }
-        let Some(adoption) = adoption_of(managers, &features, None).await.map_err(|error| refuse(&error))?
-        else {
-            return Ok(Vec::new());
-        };
-        if is_dry_run {
-            return Ok(adoption);
-        }
-        for feature in features {
-            use_feature(managers, feature).await.map_err(|error| refuse(&error))?;
-        }
-        Ok(Vec::new())
-    }
-
-    /// Enables the feature `withdrawals` if one of `commands` needs blocks.
-    async fn use_blocks(&self, commands: &[Command], is_dry_run: bool) -> Result<Vec<Command>, Status> {
-        let (managers, state) = (&self.context.managers, &self.context.state);
-        if state.uses(Feature::Withdrawals).map_err(|error| refuse(&error))? {
-            return Ok(Vec::new());
-        }
-        let needs = state.scan(|view| {
-            commands
-                .iter()
-                .try_fold(false, |any, command| Ok(any || needs_feature(view, command, state.now())?))
-        });
-        if !needs.map_err(|error| refuse(&error))? {
-            return Ok(Vec::new());
-        }
-        if is_dry_run
-            && let Some(adoption) =
-                adoption_of(managers, &WITHDRAWAL_FEATURES, None).await.map_err(|error| refuse(&error))?
-        {
-            return Ok(adoption);
-        }
-        for feature in WITHDRAWAL_FEATURES {
-            use_feature(managers, feature).await.map_err(|error| refuse(&error))?;
-        }
-        Ok(Vec::new())
-    }
 }
 
 fn claim_named(name: &str) -> Result<AddressClaims, Status> {
@@ -202,41 +128,6 @@ fn question_about_claims(view: &dyn View, address: &str) -> Result<Option<Diagno
     Ok(Some(why.hint(format!(
         "name each, and every login then needs those: certus block add {address} --as CLAIM[,CLAIM]. In doubt: --as all"
     ))))
-}
-
-/// Returns true if earlier versions would leave the party of `command` a way in, or confirm another incident too.
-fn needs_feature(view: &dyn View, command: &Command, now: UnixTime) -> Result<bool, StoreError> {
-    match command {
-        Command::Revoke { target: Target::Node(node), .. }
-        | Command::LifeCycle(LifeCycleCommand::ReportOperator { node, .. }) => {
-            match certus_ca::node(view, node)? {
-                None => Ok(node.role != Role::Client),
-                Some(record) if record.state == certus_ca::NodeState::Active => Ok(false),
-                Some(record) => {
-                    // A report ends the release by itself.
-                    let is_blocked =
-                        command.feature().is_some() || certus_ca::is_blocked_by_record(view, &record, now)?;
-                    // Only a block can record that a removed node was stolen.
-                    let is_theft = matches!(command, Command::Revoke { reason: Reason::KeyCompromise, .. });
-                    let is_news = is_theft
-                        && certus_ca::admission(view, node)?.is_some()
-                        && !certus_ca::is_stolen(view, node)?;
-                    Ok(!is_blocked || is_news || has_token(view, node, now)?)
-                }
-            }
-        }
-        Command::Service(ServiceCommand::ConfirmRules { .. })
-        | Command::LifeCycle(
-            LifeCycleCommand::ConfirmRules { .. }
-            | LifeCycleCommand::Confirm { unchanged_since: Some(_), .. },
-        ) => certus_ca::has_mixed_suspensions(view),
-        _ => Ok(matches!(command.feature(), Some(Feature::Withdrawals | Feature::StrictBlocks))),
-    }
-}
-
-fn has_token(view: &dyn View, node: &SpiffeId, now: UnixTime) -> Result<bool, StoreError> {
-    let open = certus_ca::open_tokens(view, now)?;
-    Ok(open.iter().any(|token| matches!(token, AnyToken::Node(token) if token.names(node))))
 }
 
 /// Converts a block to the protocol's message.

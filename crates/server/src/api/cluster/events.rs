@@ -4,8 +4,8 @@ use certus_ca::{
     BlockTarget, Command, Effects, LifeCycleCommand, Reply, Selection, ServiceCommand, ServiceReply,
     Suspendable,
 };
-use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Feature, Grant, Reason, Role, SpiffeId, UnixTime, error_code};
+use certus_pki::diagnostic::Diagnostic;
+use certus_pki::{Grant, Reason, Role, SpiffeId, UnixTime, error_code};
 use certus_wire::v1::{self, event_request, preview_request, selection};
 use certus_wire::{cert_id_to_wire, epoch_to_wire, parsed};
 use tonic::Status;
@@ -16,7 +16,6 @@ use crate::api::{refuse, reports, resolve_name, restored};
 use crate::effects::to_wire;
 use crate::keys::sealing::new_salt;
 use crate::managers::remove::revoke_compromised::Reporter;
-use crate::state::features::{adoption_of, use_feature};
 
 impl Cluster {
     /// Proposes a command, and returns its effects too.
@@ -35,6 +34,9 @@ impl Cluster {
         use preview_request::Kind;
         let context = &self.context;
         let kind = request.kind.as_ref().ok_or_else(unknown_kind)?;
+        if !matches!(kind, Kind::RemoveManager(_)) {
+            context.state.require_migrated().map_err(|why| refuse(&why))?;
+        }
         if matches!(kind, Kind::RemoveManager(_) | Kind::RotateRoot(_) | Kind::SetGrant(_)) {
             self.require_admin(by.node)?;
         }
@@ -56,17 +58,9 @@ impl Cluster {
                 let (node, grant) = self.grant_change(change)?;
                 vec![Command::SetGrant { node, grant, by: by.node.clone() }]
             }
-            Kind::Event(event) => {
-                let adoption = adoption_of(&context.managers, &[Feature::LifeCycle], None)
-                    .await
-                    .map_err(|error| refuse(&error))?;
-                if adoption.is_none() {
-                    self.use_life_cycle(event).await?;
-                }
-                adoption.into_iter().flatten().chain(self.commands_of(event, by.node).await?).collect()
-            }
+            Kind::Event(event) => self.commands_of(event, by.node).await?,
         };
-        let commands = [self.use_withdrawals(&commands, true).await?, commands].concat();
+        let commands = [self.use_safe_defaults(&commands, true).await?, commands].concat();
         let effects = context.state.preview(&commands).await.map_err(|error| refuse(&error))?;
         let wire = self.effects_to_wire(&effects);
         let connections =
@@ -107,11 +101,7 @@ impl Cluster {
         by: SpiffeId,
     ) -> Result<v1::EventReply, Status> {
         let commands = self.commands_of(request, &by).await?;
-        self.use_life_cycle(request).await?;
-        if commands.iter().any(|command| command.feature() == Some(Feature::AdmissionRules)) {
-            self.use_rules().await?;
-        }
-        self.use_withdrawals(&commands, false).await?;
+        self.use_safe_defaults(&commands, false).await?;
         // A command that the rules refuse is proposed all the same, for the audit record.
         let effects = self.context.state.preview(&commands).await.unwrap_or_default();
         let mut revision = 0;
@@ -142,22 +132,6 @@ impl Cluster {
             lists_behind: without_signer.away,
             lists_final: without_signer.removed,
         }
-    }
-
-    /// Enables the feature `life-cycle`. Fails while a manager is older or unreachable; the hint names what
-    /// works meanwhile.
-    async fn use_life_cycle(&self, request: &v1::EventRequest) -> Result<(), Status> {
-        let Err(failed) = use_feature(&self.context.managers, Feature::LifeCycle).await else {
-            return Ok(());
-        };
-        let why = failed.explain();
-        Err(refuse(&match request.kind {
-            Some(event_request::Kind::RevokeAll(_)) => why.hint(
-                "upgrade and start all managers. Until then: certus token revoke ID or certus acme deactivate ID, and \
-                 certus cert revoke NAME for each holder",
-            ),
-            _ => why,
-        }))
     }
 
     /// Converts the effects for a reply, and adds the CRLs that cannot be signed now.
@@ -240,12 +214,8 @@ impl Cluster {
             Kind::ConfirmKept(kept) => {
                 let kept = certus_wire::kept_from_wire(kept).map_err(malformed)?;
                 let (revocations, distrusted) = (kept.revocations, kept.distrusted);
-                if self.context.state.uses(Feature::Journal).map_err(|error| refuse(&error))? {
-                    let salt = new_salt().map_err(|error| refuse(&error))?;
-                    LifeCycleCommand::ConfirmKeptWithSalt { revocations, distrusted, salt, by }
-                } else {
-                    LifeCycleCommand::ConfirmKept { revocations, distrusted, by }
-                }
+                let salt = new_salt().map_err(|error| refuse(&error))?;
+                LifeCycleCommand::ConfirmKeptWithSalt { revocations, distrusted, salt, by }
             }
             Kind::Confirm(v1::ConfirmAccounts { rules: true, unchanged_since, .. }) => {
                 let unchanged_since = UnixTime::from_secs(unchanged_since.ok_or_else(unknown_kind)?);

@@ -14,12 +14,9 @@ use crate::state::view::Connected;
 
 /// The most periods in a request.
 const PERIODS_MAX: usize = 64;
-/// The kinds that the nodes of each role count for. Older clients know only `node`.
-const ROLES: [(Role, &[&str]); 3] = [
-    (Role::Worker, &["node", "worker"]),
-    (Role::Manager, &["node", "manager"]),
-    (Role::Client, &["operator"]),
-];
+/// The kind that the nodes of each role count for.
+const ROLES: [(Role, &str); 3] =
+    [(Role::Worker, "worker"), (Role::Manager, "manager"), (Role::Client, "operator")];
 
 pub(super) fn read(
     view: &dyn View,
@@ -51,15 +48,13 @@ pub(super) fn read(
     };
     let due = certus_ca::due(view, now, usize::MAX, |due| Ok(Some((due.node, due.renew_by))))?;
     let due = BTreeMap::from_iter(due);
-    for (role, kinds) in ROLES {
+    for (role, kind) in ROLES {
         for node in certus_ca::active_of_role(view, role)? {
             let Some(not_after) = expiry_of_node(view, &node, connected)? else { continue };
             // An operator has no deadline, and renews with the next command or login.
             if role != Role::Client || now <= not_after {
                 let is_late = is_late(not_after, due.get(&node.identity).copied().unwrap_or(not_after));
-                kinds
-                    .iter()
-                    .for_each(|kind| count(kind, not_after, is_late, &|| node.identity.id.to_string()));
+                count(kind, not_after, is_late, &|| node.identity.id.to_string());
             }
         }
     }

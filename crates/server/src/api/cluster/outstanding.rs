@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use certus_ca::{
     Circumstances, Holder, IssuerState, IssuerView, LifeCycleCommand, ServiceCert, Standings, Usage,
 };
-use certus_pki::{Diagnostic, Feature, SpiffeId, error_code};
+use certus_pki::{Diagnostic, SpiffeId, error_code};
 use certus_wire::v1;
 use tonic::Status;
 
@@ -51,7 +51,6 @@ impl Cluster {
             read.map_err(|error| refuse(&error))?;
         let bare = state.scan(|view| certus_ca::bare_id_certs(view, now)).map_err(|error| refuse(&error))?;
         let bare_ids: BTreeSet<_> = bare.iter().map(|(node, _)| &node.id).collect();
-        let is_recorded = state.uses(Feature::Checklist).map_err(|error| refuse(&error))?;
         let outstanding = v1::Outstanding {
             bare_ids: Some(names(&Vec::from_iter(bare_ids), ToString::to_string)),
             bare_ids_until: bare.last().map(|(_, not_after)| not_after.secs()),
@@ -70,7 +69,7 @@ impl Cluster {
             suspended_admission_rules: Some(names(&found.suspended_admission_rules, ToString::to_string)),
             suspended_rules: Some(names(&found.suspended_rules, ToString::to_string)),
         };
-        Ok((outstanding, checklist_to_wire(steps, is_recorded)))
+        Ok((outstanding, checklist_to_wire(steps)))
     }
 
     /// Ends a step of the checklist, and returns the remaining ones.

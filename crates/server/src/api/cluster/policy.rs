@@ -1,13 +1,12 @@
 //! Changes the policy and the public URL of a running cluster.
 
 use certus_ca::{Amendment, Command, Policy};
-use certus_pki::{Feature, Lifetime, PublicUrl, SpiffeId};
+use certus_pki::{Lifetime, PublicUrl, SpiffeId};
 use certus_wire::{parsed, v1};
 use tonic::Status;
 
 use super::Cluster;
 use crate::api::{after, refuse};
-use crate::state::features::use_feature;
 
 impl Cluster {
     /// Changes the policy, and the public URL of the CRLs if the request has one.
@@ -28,12 +27,7 @@ impl Cluster {
         let current = || state.read(|view| certus_ca::policy(view)).map_err(|error| refuse(&error));
         let unchanged = Command::SetPolicy { policy: current()?, by: by.clone() };
         let is_same = self.resolved(&amendment, &by)? == unchanged;
-        // Enable the feature only if the policy changes: that fails while a manager is unreachable or older.
-        if url.is_some() {
-            use_feature(&self.context.managers, Feature::PublicUrl).await.map_err(|error| refuse(&error))?;
-        }
         if url.is_none() || !is_same {
-            self.use_policy().await?;
             self.propose(&self.amending(amendment, &by).await?).await?;
         }
         if let Some(url) = url {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use certus_ca::{Command, Effect, IssuerState};
-use certus_pki::{CertId, Certificate, Diagnostic, Feature, IssuerRef, SpiffeId, UnixTime, error_code};
+use certus_pki::{CertId, Certificate, Diagnostic, IssuerRef, SpiffeId, UnixTime, error_code};
 use certus_wire::{KEPT_AT_ONCE, epoch_to_wire, kept_from_wire, v1};
 use tonic::Status;
 
@@ -45,12 +45,6 @@ impl Cluster {
         if node == context.identity {
             // The reply is still sent while the server drains; no further call is accepted.
             context.removed.cancel();
-        }
-        if request.compromised
-            && !cleanup.is_complete
-            && effects.iter().all(|effect| effect.outcome != UNDONE)
-        {
-            effects.push(left_undone(&node));
         }
         let epoch = self.epoch_at(removed.revision);
         context.presence.committed(epoch);
@@ -109,9 +103,6 @@ impl Cluster {
     /// Returns the command that distrusts the unrecorded issuers that nodes have kept across a restore.
     async fn distrust_unknown(&self, by: &Reporter<'_>) -> Result<Option<Command>, StateError> {
         let state = &self.context.state;
-        if !state.uses(Feature::LifeCycle)? {
-            return Ok(None);
-        }
         let reports = restored::everywhere(&self.context).await.map_err(StateError::Explained)?.reports;
         let kept = reports.iter().filter_map(|report| kept_from_wire(report.kept.as_ref()?).ok());
         let accepted: BTreeSet<IssuerRef> = kept.flat_map(|kept| kept.accepted).collect();
@@ -178,9 +169,6 @@ impl Cluster {
                 .filter(|accounts| !accounts.is_empty())
                 .map(admitted),
         );
-        if !commands.iter().any(|command| matches!(command, Command::LifeCycle(_))) {
-            effects.push(left_undone(node));
-        }
         Ok((effects, reports::ending_with_issuers(context, &revoked, node)?))
     }
 
@@ -192,19 +180,6 @@ impl Cluster {
             issuers.filter(|one| one.state == IssuerState::Signing && one.manager.as_ref() != Some(node));
         let needed = others.filter_map(|one| Some(Certificate::from_der(&one.der).ok()?.key_id()));
         self.context.issuance.gate.effect_on_programs(&Vec::from_iter(needed)).await
-    }
-}
-
-const UNDONE: &str = "left_undone";
-
-/// Returns the effect that reports what a cluster with older managers cannot revoke.
-fn left_undone(node: &SpiffeId) -> v1::Effect {
-    v1::Effect {
-        subject: "account".to_owned(),
-        outcome: UNDONE.to_owned(),
-        text: "ACME accounts: not suspended, because a manager is older or away; the intruder can compute new service tokens".to_owned(),
-        remedy: Some(format!("upgrade and start all managers, then repeat: certus manager remove {} --compromised", node.id)),
-        ..v1::Effect::default()
     }
 }
 

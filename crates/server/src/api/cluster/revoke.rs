@@ -17,7 +17,6 @@ use super::{Cluster, unexpected_reply};
 use crate::api::resolve_name;
 use crate::api::resolve_name::Named;
 use crate::api::{refuse, restored};
-use crate::issuing::revocation::revoke_tokens_of;
 use crate::state::replicated_state::StateError;
 use certus_pki::{CertId, Certificate};
 
@@ -29,7 +28,7 @@ impl Cluster {
     ) -> Result<v1::RevokeReply, Status> {
         let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
         let commands = self.revocations(request, &by).await?;
-        self.use_withdrawals(&commands, false).await?;
+        self.use_safe_defaults(&commands, false).await?;
         let whole_node = commands.first().and_then(node_of).cloned();
         let is_reported = commands
             .iter()
@@ -79,14 +78,10 @@ impl Cluster {
         let named = node.as_ref().map_or_else(|| request.name.clone(), SpiffeId::to_string);
         info!(node = named, certificates = certs.len(), %reason, %by, %epoch, "revoked");
         let node = whole_node;
-        let one_by_one = match &node {
-            Some(node) => revoke_tokens_of(&self.context.state, node, reason, &by).await,
-            None => 0,
-        };
         let closed = u32::try_from(effects.count(Subject::Token, Outcome::Closed)).unwrap_or(u32::MAX);
         let without_signer = self.context.revocation_lists.without_signer_now(&certs).await;
         Ok(v1::RevokeReply {
-            tokens: closed.max(one_by_one),
+            tokens: closed,
             epoch: Some(epoch_to_wire(epoch)),
             node: node.map(|node| node.to_string()),
             lists_behind: without_signer.away,
@@ -111,8 +106,7 @@ impl Cluster {
             .scan(|view| resolve_name::same_name(view, name, state.now()))
             .map_err(|error| refuse(&error))?;
         // The revocation of a stolen key also ends the other certificates with that key.
-        let ends_key = reason == Reason::KeyCompromise
-            && state.uses(Feature::LifeCycle).map_err(|error| refuse(&error))?;
+        let ends_key = reason == Reason::KeyCompromise;
         // It ends those of the same ACME account too.
         let ends_account = ends_key && state.uses(Feature::SafeDefaults).map_err(|error| refuse(&error))?;
         let (mut keys, mut accounts) = (BTreeSet::new(), BTreeSet::new());

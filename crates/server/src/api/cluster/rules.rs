@@ -7,7 +7,7 @@ use certus_ca::{
     RuleIssuer, TokenSubject, Wish,
 };
 use certus_pki::{
-    ClusterName, Diagnostic, Explain, Feature, Lifetime, Role, SpiffeId, UnixTime, defaults, error_code,
+    ClusterName, Diagnostic, Explain, Lifetime, Role, SpiffeId, UnixTime, defaults, error_code,
 };
 use certus_sources::oidc::Redirect;
 use certus_wire::status::explanation_to_wire;
@@ -20,7 +20,6 @@ use super::outstanding::names;
 use crate::admit::{self, Tested, optional_id};
 use crate::api::refuse;
 use crate::issuing::admission::Proof;
-use crate::state::features::{WITHDRAWAL_FEATURES, use_feature};
 
 impl Cluster {
     pub(super) async fn add_rule(
@@ -44,16 +43,6 @@ impl Cluster {
             let why = Diagnostic { code: error_code::CONFIGURATION, message, ..why };
             return Err(refuse(&why.hint("--issuer must be exactly the claim `iss`. --issuer-roots names the roots of a private server, and --keys a fixed JWK set")));
         }
-        self.use_rules().await?;
-        // Managers without this feature would admit the rule's pods by a laxer rule, or a blocked machine under a new id.
-        if rule.claims.iter().any(|one| one.claim == certus_wire::REVIEW_CLAIM)
-            || rule.feature() == Feature::RuleOptions
-        {
-            for feature in WITHDRAWAL_FEATURES {
-                use_feature(&context.managers, feature).await.map_err(|error| refuse(&error))?;
-            }
-        }
-        use_feature(&context.managers, rule.feature()).await.map_err(|error| refuse(&error))?;
         let name = rule.name.clone();
         let command =
             match request.rule.map(|rule| rule.version).filter(|version| request.replace && *version > 0) {
@@ -62,14 +51,14 @@ impl Cluster {
                 }
                 None => LifeCycleCommand::SetRule { rule, replace: request.replace, by: by.clone() }.into(),
             };
-        self.use_withdrawals(std::slice::from_ref(&command), false).await?;
+        self.use_safe_defaults(std::slice::from_ref(&command), false).await?;
         self.propose(&command).await?;
         info!(rule = %name, %by, "an admission rule was set");
         Ok(self.rules().await?.into_iter().find(|rule| rule.name == name.as_str()).unwrap_or_default())
     }
 
     /// Returns the command for a token that hands its id over to `subject`.
-    pub(super) async fn hand_over(
+    pub(super) fn hand_over(
         &self,
         create: CreateToken,
         v1::TokenSubject { issuer, subject: sub }: v1::TokenSubject,
@@ -84,18 +73,7 @@ impl Cluster {
                 "compare --issuer and --role with `certus admit list`; the issuer of pods is `kubernetes`",
             )));
         }
-        self.use_rules().await?;
-        for feature in WITHDRAWAL_FEATURES {
-            use_feature(&self.context.managers, feature).await.map_err(|error| refuse(&error))?;
-        }
         Ok(LifeCycleCommand::HandOver { create, subject: TokenSubject { issuer, sub } }.into())
-    }
-
-    pub(super) async fn use_rules(&self) -> Result<(), Status> {
-        for feature in [Feature::LifeCycle, Feature::AdmissionRules] {
-            use_feature(&self.context.managers, feature).await.map_err(|error| refuse(&error))?;
-        }
-        Ok(())
     }
 
     /// Returns the rules on record, then those in this manager's options.

@@ -12,11 +12,10 @@ use tonic::Status;
 use tracing::info;
 
 use super::{Cluster, not_initialised};
-use crate::api::programs::use_features;
 use crate::api::refuse;
 use crate::api::tokens::token_to_wire;
 use crate::issuing::issuers::REPLACED_WITHIN;
-use crate::state::features::{is_older_manager, use_feature};
+use crate::state::features::use_features;
 
 /// The profile name that permits all profiles.
 const ALL_PROFILES: &str = "all";
@@ -53,7 +52,7 @@ impl Cluster {
     ) -> Result<v1::Settings, Status> {
         let key_type = request.key_type.as_deref().map(|name| parsed("key_type", name)).transpose();
         let key_type = key_type.map_err(|error| refuse(&error))?;
-        let (before, issuers) = self.prepare_change().await?;
+        let (before, issuers) = self.signing_issuers()?;
         let leaf_lifetime = request.leaf_lifetime_secs.map(Lifetime::from_secs);
         let issuer_lifetime = request.issuer_lifetime_secs.map(Lifetime::from_secs);
         let operator_lifetime = request.operator_lifetime_secs.map(unless_zero);
@@ -63,13 +62,12 @@ impl Cluster {
         }
         let is_new_type = key_type.is_some_and(|key_type| key_type != self.key_type(&before));
         let set = Amendment::Settings { leaf_lifetime, issuer_lifetime, operator_lifetime, key_type };
-        let used = match request.role_in_subject {
-            Some(true) => use_feature(&self.context.managers, Feature::GrantedNames).await,
-            // Without `safe-defaults`, the log cannot record that new nodes get a bare id too.
-            Some(false) => self.use_all_features().await,
-            None => Ok(()),
-        };
-        used.map_err(|error| refuse(&error))?;
+        if request.role_in_subject == Some(false) {
+            // Without it, the log cannot record that new nodes get a bare id too.
+            use_features(&self.context.managers, Feature::SafeDefaults)
+                .await
+                .map_err(|error| refuse(&error))?;
+        }
         let only_subject =
             v1::SetSettingsRequest { role_in_subject: request.role_in_subject, ..Default::default() };
         if *request != only_subject {
@@ -96,7 +94,7 @@ impl Cluster {
         let id = certus_wire::token_id(&request.id).map_err(|error| refuse(&error))?;
         let added = read_names(&request.add_sans)?;
         let removed = read_names(&request.remove_sans)?;
-        let (before, issuers) = self.prepare_change().await?;
+        let (before, issuers) = self.signing_issuers()?;
         let state = &self.context.state;
         let unknown_token = || refuse(&Refusal::UnknownToken { token: id });
         let names = state.read(|view| certus_ca::names_of_token(view, &id));
@@ -130,16 +128,14 @@ impl Cluster {
                 "repeat the command with --san NAME for each that stays, and --remove-san NAME for each to revoke",
             )));
         }
-        if names.iter().chain(&added).any(TokenName::is_range) {
-            use_features(&self.context).await.map_err(|error| refuse(&error))?;
-        }
         let has_removal = !removed.is_empty();
         let leaf_lifetime = request.leaf_lifetime_secs.map(unless_zero);
         let forget_after = request.forget_after_secs.map(unless_zero);
         let amendment = Amendment::Terms { token: id, leaf_lifetime, forget_after, profiles, added, removed };
         let command = self.amending(amendment.clone(), &by).await?;
+        let revokes_removed = matches!(command, certus_ca::Command::Amend { .. });
         let mut effects = match has_removal {
-            true => self.preview_removal(&self.resolved(&amendment, &by)?).await?,
+            true => state.preview(&[self.resolved(&amendment, &by)?]).await.unwrap_or_default(),
             false => Effects::default(),
         };
         let revoked = effects.find(Subject::Holder(HolderKind::Program), Outcome::Revoked);
@@ -154,22 +150,12 @@ impl Cluster {
         let token =
             state.read(|view| AnyToken::read(view, &id)?.map(|token| token_to_wire(view, token)).transpose());
         let token = token.map_err(|error| refuse(&error))?.ok_or_else(unknown_token)?;
-        Ok(v1::Token { revoked_programs, effects: crate::effects::to_wire(&effects), ..token })
-    }
-
-    /// Returns the effects of the removal of names. With an older manager it revokes nothing.
-    async fn preview_removal(&self, removal: &certus_ca::Command) -> Result<Effects, Status> {
-        match use_feature(&self.context.managers, Feature::GrantedNames).await {
-            Err(failed) if is_older_manager(&failed) => return Ok(Effects::default()),
-            used => used.map_err(|error| refuse(&error))?,
-        }
-        Ok(self.context.state.preview(std::slice::from_ref(removal)).await.unwrap_or_default())
-    }
-
-    /// Enables the feature, and returns the current state with its signing issuers.
-    async fn prepare_change(&self) -> Result<(ClusterState, Vec<IssuerView>), Status> {
-        use_feature(&self.context.managers, Feature::LifeCycle).await.map_err(|error| refuse(&error))?;
-        self.signing_issuers()
+        Ok(v1::Token {
+            revoked_programs,
+            revokes_removed,
+            effects: crate::effects::to_wire(&effects),
+            ..token
+        })
     }
 
     fn signing_issuers(&self) -> Result<(ClusterState, Vec<IssuerView>), Status> {

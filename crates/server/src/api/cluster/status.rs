@@ -150,7 +150,7 @@ impl Cluster {
             undecided: undecided.as_ref().map(certus_wire::status::explanation_to_wire),
             refused: seen.refused.into_values().take(NAMED_MAX).collect(),
             offline,
-            last_backup_at: cluster.life_cycle.as_ref().map(|_| last_backup.map_or(0, UnixTime::secs)),
+            last_backup_at: Some(last_backup.map_or(0, UnixTime::secs)),
             kept,
             rotation: rotation.map(|rotation| followers.added_to(v1::RootRotation { is_held, ..rotation })),
             adopted: adopted.map(|adopted| authority(&adopted.root_der)),

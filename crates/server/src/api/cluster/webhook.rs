@@ -1,7 +1,7 @@
 //! Sets and removes the webhook for alarms.
 
 use certus_ca::LifeCycleCommand;
-use certus_pki::{Feature, SpiffeId};
+use certus_pki::SpiffeId;
 use certus_wire::status::explanation_to_wire;
 use certus_wire::v1;
 use tonic::Status;
@@ -10,7 +10,6 @@ use zeroize::Zeroizing;
 
 use super::Cluster;
 use crate::api::refuse;
-use crate::state::features::use_feature;
 use crate::webhook::target::Target;
 
 impl Cluster {
@@ -26,9 +25,6 @@ impl Cluster {
         let target = target.map_err(|error| refuse(&error))?;
         let sealed =
             target.as_ref().map(|target| webhook.seal(target)).transpose().map_err(|error| refuse(&error))?;
-        for feature in [Feature::LifeCycle, Feature::Reports] {
-            use_feature(&self.context.managers, feature).await.map_err(|error| refuse(&error))?;
-        }
         self.propose(&LifeCycleCommand::SetWebhook { sealed, by: by.clone() }.into()).await?;
         info!(%by, is_set = target.is_some(), "the webhook was changed");
         let Some(target) = target else { return Ok(v1::SetWebhookReply::default()) };

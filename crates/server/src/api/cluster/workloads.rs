@@ -10,7 +10,7 @@ use tracing::info;
 
 use super::outstanding::{NAMES_MAX, names};
 use super::{Cluster, unexpected_reply};
-use crate::api::{programs, refuse};
+use crate::api::refuse;
 use crate::state::view::failures_of;
 
 impl Cluster {
@@ -20,7 +20,6 @@ impl Cluster {
         by: SpiffeId,
     ) -> Result<v1::WorkloadList, Status> {
         let workload: NodeId = parsed("workload", &request.workload).map_err(|error| refuse(&error))?;
-        programs::use_features(&self.context).await.map_err(|error| refuse(&error))?;
         let on = request.nodes.join(", ");
         let command = ServiceCommand::AllowWorkload {
             workload: workload.clone(),
@@ -38,7 +37,6 @@ impl Cluster {
         by: SpiffeId,
     ) -> Result<v1::EventReply, Status> {
         let command = forbid_command(request, by.clone())?;
-        programs::use_features(&self.context).await.map_err(|error| refuse(&error))?;
         let (Reply::Service(ServiceReply::RulesChanged { revision }), effects) = self.commit(command).await?
         else {
             return Err(unexpected_reply());

@@ -1,11 +1,9 @@
 //! The watch of a worker that the managers refuse after a restore.
 
-use certus_pki::Features;
 use certus_wire::rpc::Outgoing;
 use certus_wire::v1;
 use tonic::Status;
 
-use super::watcher::compatible_bundle;
 use crate::api::auth_layer::RefusedWorker;
 use crate::api::refuse;
 use crate::context::ManagerContext;
@@ -22,8 +20,7 @@ pub(super) async fn answer(
     if certus_wire::epoch(first.enforced.as_ref()) >= trust.epoch() {
         return Err(refusal);
     }
-    let bundle = compatible_bundle(context, trust.bundle(), &Features::of_names(&first.understands));
-    let kind = Some(v1::watch_update::Kind::Bundle(bundle.map_err(|error| refuse(&error))?));
+    let kind = Some(v1::watch_update::Kind::Bundle(certus_wire::bundle_to_wire(trust.bundle())));
     let update = v1::WatchUpdate { kind, now: context.state.now().secs(), ..v1::WatchUpdate::default() };
     Ok(Box::pin(tokio_stream::iter([Ok(update), Err(refusal)])))
 }

@@ -8,8 +8,7 @@ use std::time::Duration;
 use certus_ca::Deltas;
 use certus_pki::defaults::{HEARTBEAT, PROGRAMS_MAX};
 use certus_pki::{
-    Bundle, CertId, Change, Diagnostic, Epoch, Explain, Feature, Features, KeptTrust, Peer, SpiffeId,
-    error_code,
+    CertId, Change, Diagnostic, Epoch, Explain, Features, KeptTrust, Peer, SpiffeId, error_code,
 };
 use certus_wire::rpc::Incoming;
 use certus_wire::v1;
@@ -42,8 +41,6 @@ pub(super) struct Watcher<'a> {
     pub(super) stream: u64,
     /// Notified when the node has to report that it is alive.
     pub(super) report_request: Arc<Notify>,
-    /// The features of the node: update kinds beyond those of the first version.
-    pub(super) understands: Features,
     pub(super) journal: Mutex<journal::Sent>,
     pub(super) updates: mpsc::Sender<Update>,
 }
@@ -226,11 +223,9 @@ impl Watcher<'_> {
                         sent = delta.epoch;
                         let mut message = v1::Delta::from(delta);
                         let mut changes = delta.changes.iter();
-                        message.changes.retain(|_| {
-                            changes
-                                .next()
-                                .is_some_and(|change| concerns(change, self.node) && self.can_decode(change))
-                        });
+                        message
+                            .changes
+                            .retain(|_| changes.next().is_some_and(|change| concerns(change, self.node)));
                         self.send(Kind::Delta(message)).await?;
                     }
                 }
@@ -246,8 +241,7 @@ impl Watcher<'_> {
                         self.require_record()?;
                     }
                     sent = bundle.epoch();
-                    let message = compatible_bundle(self.context, bundle, &self.understands);
-                    self.send(Kind::Bundle(message.map_err(WatchError::StateError)?)).await?;
+                    self.send(Kind::Bundle(certus_wire::bundle_to_wire(bundle))).await?;
                 }
             }
         }
@@ -255,9 +249,6 @@ impl Watcher<'_> {
 
     /// Sends the new entries of the journal, and the receipts for `certs`. A failure must not hold up a revocation.
     async fn send_journal(&self, certs: &[CertId]) -> Result<(), WatchError> {
-        if !self.understands.contains(Feature::Journal) {
-            return Ok(());
-        }
         let next = || self.journal.lock().next(self.context, self.node, certs);
         let sending = match next()
             .inspect_err(|why| warn!(node = %self.node, %why, "the journal of withdrawals was not sent"))
@@ -268,15 +259,6 @@ impl Watcher<'_> {
         sending.await
     }
 
-    /// Returns true if the node's version can decode `change`. A node closes the stream on an unknown change.
-    fn can_decode(&self, change: &Change) -> bool {
-        match change {
-            Change::RootsReplaced(_) => self.understands.contains(Feature::RootRotation),
-            Change::AdoptedRoots(_) => self.understands.contains(Feature::AdoptedCa),
-            _ => true,
-        }
-    }
-
     /// Fails unless the node's certificate is on record, as is required if its issuer is distrusted. The
     /// connection itself stays open, so that the node can renew.
     fn require_record(&self) -> Result<(), WatchError> {
@@ -284,18 +266,15 @@ impl Watcher<'_> {
         if known.map_err(WatchError::StateError)? { Ok(()) } else { Err(WatchError::Forged) }
     }
 
-    /// Sends this manager's features to a node that has sent its own, before any other update.
+    /// Sends this manager's features, before any other update.
     async fn send_features(&self, sent: Epoch) -> Result<(), WatchError> {
-        if self.understands.is_empty() {
-            return Ok(());
-        }
         self.queue(v1::WatchUpdate { understands: Features::own_names(), ..self.heartbeat(sent) }).await
     }
 
     /// Tells the node who now holds the certificates that its peers presented. Any node may ask about any
     /// certificate: certificates are not secret.
     async fn send_holders(&self, requested: &[v1::CertId]) -> Result<(), WatchError> {
-        if requested.is_empty() || !self.understands.contains(Feature::Holders) {
+        if requested.is_empty() {
             return Ok(());
         }
         let requested = requested.iter().take(certus_wire::HOLDERS_AT_ONCE);
@@ -372,49 +351,10 @@ impl Watcher<'_> {
         self.queue(self.update(kind))
     }
 
-    /// Queues an update, unless the node's version cannot decode it. The future holds only its box.
+    /// Queues an update. The future holds only its box.
     fn queue(&self, update: v1::WatchUpdate) -> impl Future<Output = Result<(), WatchError>> {
-        let needed = update.kind.as_ref().and_then(required_feature);
-        let update =
-            needed.is_none_or(|feature| self.understands.contains(feature)).then(|| Box::new(Ok(update)));
-        async move {
-            let Some(update) = update else { return Ok(()) };
-            self.updates.send(update).await.map_err(|_| WatchError::Disconnected)
-        }
-    }
-}
-
-/// Returns a bundle that a node can use. The first released version accepts only the root that the
-/// cluster had when the node joined. That root still works, because cross-certificates lead from it to
-/// the later ones.
-pub(super) fn compatible_bundle(
-    context: &ManagerContext,
-    bundle: &Bundle,
-    understands: &Features,
-) -> Result<v1::Bundle, StateError> {
-    let mut message = certus_wire::bundle_to_wire(bundle);
-    if !understands.contains(Feature::RootRotation) {
-        let first = context.state.read(|view| {
-            let first = certus_ca::root_rotation(view)?.and_then(|rotation| rotation.first);
-            first.map_or(Ok(None), |first| certus_ca::root(view, &first))
-        });
-        if let Some(first) = first? {
-            message.roots = vec![first.der];
-            message.intermediates.clear();
-        }
-    }
-    Ok(message)
-}
-
-/// Returns the feature that a node needs to receive `kind`. A new kind names a feature, so that older nodes
-/// never receive it. The same holds for a new kind of [`Change`] in [`concerns`]: an older node that cannot
-/// decode a change closes the stream.
-fn required_feature(kind: &Kind) -> Option<Feature> {
-    match kind {
-        Kind::Bundle(_) | Kind::Delta(_) | Kind::Heartbeat(_) | Kind::Managers(_) => None,
-        Kind::Holders(_) => Some(Feature::Holders),
-        Kind::Renew(_) => Some(Feature::OtherPrograms),
-        Kind::Journal(_) => Some(Feature::Journal),
+        let update = Box::new(Ok(update));
+        async move { self.updates.send(update).await.map_err(|_| WatchError::Disconnected) }
     }
 }
 

@@ -21,7 +21,7 @@ use crate::keys::sealing::SealingKey;
 use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::active_root;
 use crate::keys::{IssuingKey, KeysError, ManagerDir};
-use crate::state::features::{WITHDRAWAL_FEATURES, use_feature_alone};
+use crate::state::migration::migrate_alone;
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// The result of beginning the new generation.
@@ -58,9 +58,7 @@ pub(super) async fn begin(
     // Read the other managers first: `BeginGeneration` removes them.
     let other_managers = other_managers(state, by)?;
     let had_journal = state.uses(Feature::Journal).map_err(state_error)?;
-    for feature in WITHDRAWAL_FEATURES.into_iter().chain([Feature::Checklist]) {
-        use_feature_alone(state, feature, by).await.map_err(BackupError::StateError)?;
-    }
+    migrate_alone(state, by).await.map_err(state_error)?;
     let restore = BeginGeneration {
         backup_made_at: Some(backup.made_at),
         generation: options.generation,
@@ -192,9 +190,6 @@ async fn bring_root_online(
     if !root.is_offline() {
         key.in_own_token().map(|key| manager_dir.attach_root(key)).transpose().map_err(BackupError::Keys)?;
         return Ok(false);
-    }
-    if key.location().is_some() {
-        use_feature_alone(state, Feature::HardwareKeys, by).await.map_err(BackupError::StateError)?;
     }
     let seal = || {
         let data_key = SealingKey::generate().map_err(KeysError::Seal)?;

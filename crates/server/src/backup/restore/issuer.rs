@@ -2,7 +2,7 @@
 
 use certus_ca::{ClusterState, Command, IssuerPurpose, IssuerState, LifeCycleCommand};
 use certus_hsm::{KeyPlace, TokenKey};
-use certus_pki::{Diagnostic, Explain, Feature, Issuer, KeyType, Sha256, SpiffeId, error_code};
+use certus_pki::{Diagnostic, Explain, Issuer, KeyType, Sha256, SpiffeId, error_code};
 
 use crate::backup::BackupError;
 use crate::issuing::issuer_keeper::{IssuerPlan, RootSigner, has_begun, validity_under};
@@ -10,7 +10,6 @@ use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::active_root;
 use crate::keys::tokens::new_issuer_key;
 use crate::keys::{IssuingKey, KeysError, ManagerDir};
-use crate::state::features::use_feature_alone;
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// The issuer of a restored manager.
@@ -104,7 +103,7 @@ fn signed_issuer(
     let no_root = || Diagnostic::new(error_code::ISSUER_TOO_SHORT, "the backup holds no active root");
     let root = root.ok_or_else(|| BackupError::no_certificate(by, no_root()))?;
     let validity = validity_under(&root, state.now(), cluster.settings.issuer_lifetime);
-    let plan = IssuerPlan::for_nodes(state, by, validity).map_err(BackupError::StateError)?;
+    let plan = IssuerPlan::for_nodes(by, validity);
     RootSigner::open(manager_dir, cluster, &root)
         .and_then(|signer| signer.sign(&plan, key.public_key()))
         .map_err(NewIssuerError::Root)
@@ -128,7 +127,6 @@ async fn abandon_lost_issuers(
         {
             return Err(without_token(why));
         }
-        use_feature_alone(state, Feature::HardwareKeys, by).await.map_err(BackupError::StateError)?;
         let abandon =
             LifeCycleCommand::AbandonIssuer { issuer: issuer.key_hash, signs_lists: false, by: by.clone() };
         state.propose(&abandon.into()).await.map_err(BackupError::StateError)?;

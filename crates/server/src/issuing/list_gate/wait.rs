@@ -3,16 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use certus_ca::OLDER_RELOADS_WITHIN;
 use certus_pki::SpiffeId;
-use certus_runtime::clock::duration;
 use certus_wire::v1;
 
 use crate::state::presence::MOVES_WITHIN;
-use crate::state::view::{Connected, is_older_and_failing};
+use crate::state::view::Connected;
 
-/// How long a worker counts although nothing is known of its programs: it or its manager restarts, or it
-/// is of a version that does not report their CRLs, and nothing signs meanwhile.
+/// How long a worker counts although nothing is known of its programs: it or its manager restarts.
 pub(super) const UNKNOWN_FOR: Duration = Duration::from_secs(15);
 /// How long any other worker counts that is not connected. It opens a new stream after each renewal.
 const AWAY_FOR: Duration = Duration::from_millis(1_500);
@@ -70,9 +67,7 @@ impl Wait {
         };
         for (worker, presence) in connected {
             let worker: &SpiffeId = worker;
-            if lacks_list(presence, &self.needed, is_harmless)
-                || (is_harmless && is_older_and_failing(presence))
-            {
+            if lacks_list(presence, &self.needed, is_harmless) {
                 self.lacked_at.insert(worker.clone(), waited);
             } else if presence.dependents.as_ref().is_some_and(|report| report.is_complete) {
                 self.lacked_at.remove(worker);
@@ -81,7 +76,6 @@ impl Wait {
         }
         self.lacked_at.retain(|_, at| waited < *at + away_for.max(UNKNOWN_FOR));
         let unknown_for = |worker: &SpiffeId| match connected.get(worker) {
-            Some(presence) if is_harmless && !presence.reports_in_force => duration(OLDER_RELOADS_WITHIN),
             Some(_) => UNKNOWN_FOR,
             None => away_for,
         };
@@ -109,8 +103,7 @@ mod tests {
         Lacks,
         Fails,
         ChecksNothing,
-        Older,
-        OlderFails,
+        Incomplete,
         Away,
         Moving,
         AtSilentManager,
@@ -137,13 +130,7 @@ mod tests {
                     Some(v1::Dependents { has_failing_lists: true, failing_lists: vec![vec![1]], ..base })
                 }
                 Worker::ChecksNothing => Some(base),
-                Worker::Older => Some(v1::Dependents::default()),
-                Worker::OlderFails => {
-                    let code = certus_pki::error_code::DELIVERY.number().into();
-                    let why = Some(v1::Explanation { code, ..Default::default() });
-                    let failures = vec![v1::ProgramFailure { why, ..Default::default() }];
-                    Some(v1::Dependents { failures, ..Default::default() })
-                }
+                Worker::Incomplete => Some(v1::Dependents::default()),
                 Worker::Away | Worker::Moving | Worker::AtSilentManager => None,
             };
             let presence = |report| {
@@ -176,10 +163,8 @@ mod tests {
         check(&[(120, Lacks)], [true, false]);
         check(&[(0, Lacks), (1, Has)], [false, false]);
         check(&[(0, Fails)], [true, false]);
-        check(&[(14, Older)], [true, true]);
-        check(&[(15, Older)], [true, false]);
-        check(&[(75, Older)], [false, false]);
-        check(&[(75, OlderFails)], [true, false]);
+        check(&[(14, Incomplete)], [true, true]);
+        check(&[(15, Incomplete)], [false, false]);
         check(&[(0, Away)], [true, true]);
         check(&[(2, Away)], [false, false]);
         check(&[(14, Moving)], [true, true]);

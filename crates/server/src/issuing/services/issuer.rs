@@ -6,7 +6,7 @@ use std::time::Duration;
 use certus_ca::{ClusterState, IssuerPurpose, IssuerState, ServiceIssuer};
 use certus_pki::diagnostic::Explain;
 use certus_pki::issue::IssueError;
-use certus_pki::{Certificate, Feature, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Subject, UnixTime};
+use certus_pki::{Certificate, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Subject, UnixTime};
 use tracing::{info, warn};
 
 use super::ServiceIssuance;
@@ -175,7 +175,8 @@ impl ServiceIssuance {
         let is_outdated = !suits(&current, certificate, now);
         let is_current = parsed.is_below_root
             && parsed.url == cluster.urls.current
-            && parsed.has_critical_constraints == needs_critical_constraint(cluster);
+            && // b521768a made them critical, which mbedTLS cannot parse.
+!parsed.has_critical_constraints;
         // An issuer that is about to hand over needs no other certificate, unless its root was replaced.
         let can_wait = is_outdated && (parsed.is_below_root || certificate.not_after < now);
         if !is_current && !can_wait {
@@ -283,8 +284,7 @@ impl ServiceIssuance {
         let lifetime = cluster.settings.issuer_lifetime.secs().saturating_mul(LIFETIMES);
         let validity = validity_under(root, now, Lifetime::from_secs(lifetime));
         let subject = self.subject(cluster, current, key.public_key())?;
-        let plan =
-            IssuerPlan::Services { subject, validity, is_critical: needs_critical_constraint(cluster) };
+        let plan = IssuerPlan::Services { subject, validity };
         let issuer = signer.sign(&plan, key.public_key()).map_err(MaintenanceError::Keys)?;
         self.keeper.require_signing_root(&issuer).await.map_err(MaintenanceError::State)?;
         Ok(IssuingKey { issuer, key })
@@ -296,8 +296,7 @@ impl ServiceIssuance {
         self.changed.notify_waiters();
     }
 
-    /// Returns the issuer's subject: that of `current`, or a new subject, which is unique to the key if all
-    /// managers support that.
+    /// Returns the issuer's subject: that of `current`, or a new subject, which is unique to the key.
     fn subject(
         &self,
         cluster: &ClusterState,
@@ -306,11 +305,9 @@ impl ServiceIssuance {
     ) -> Result<Subject, MaintenanceError> {
         let name = format!("{} services {}", cluster.name, self.managers.own.id);
         let name: String = name.chars().take(Subject::COMMON_NAME_CHARS_MAX).collect();
-        let is_distinct = self.managers.state.uses(Feature::DistinctIssuers);
         let subject = match current {
             Some(current) => Subject::from_der(&current.issuer.certificate().subject_der),
-            None if is_distinct.map_err(MaintenanceError::State)? => Subject::of_ca(&name, &key.hash()),
-            None => Subject::common_name(&name),
+            None => Subject::of_ca(&name, &key.hash()),
         };
         let subject = subject.map_err(IssueError::Subject);
         subject.map_err(|error| MaintenanceError::Keys(KeysError::Issuer(error)))
@@ -320,12 +317,6 @@ impl ServiceIssuance {
         let key_hash = issuing.issuer.key_hash();
         self.managers.state.read(|view| certus_ca::service_issuer(view, key_hash.key_id()))
     }
-}
-
-/// Returns true if the name constraints must be critical. mbedTLS cannot parse such an issuer, but managers
-/// of earlier versions refuse any other.
-fn needs_critical_constraint(cluster: &ClusterState) -> bool {
-    cluster.life_cycle.is_none()
 }
 
 /// Returns true if `issuer` is due for a new key at `at`. One that already expires with the root cannot be extended.

@@ -99,11 +99,6 @@ fn id_state(view: &dyn View, operator: &SpiffeId, now: UnixTime) -> Result<IdSta
         return Ok(IdState::Blocked);
     }
     let Some(record) = certus_ca::node(view, operator)? else { return Ok(IdState::Free) };
-    if certus_ca::is_blocked_by_record(view, &record, now)?
-        && !certus_ca::uses(view, certus_pki::Feature::Withdrawals)?
-    {
-        return Ok(IdState::Blocked);
-    }
     let is_valid = certus_ca::cert(view, &record.newest)?.is_some_and(|newest| now <= newest.not_after);
     Ok(if record.state == NodeState::Active && is_valid { IdState::Active } else { IdState::Free })
 }

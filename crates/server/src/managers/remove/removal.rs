@@ -22,7 +22,6 @@ use tonic::Code;
 use tracing::{info, warn};
 
 use crate::crl::RevocationLists;
-use crate::issuing::revocation::revoke_tokens_of;
 use crate::managers::remove::distrusted::Distrusted;
 use crate::managers::remove::notice::{RemovalNotice, announce_removal};
 use crate::state::group::Managers;
@@ -165,15 +164,13 @@ impl Removal {
         }
     }
 
-    /// Revokes what outlives the removal of another manager: tokens for its id, and former issuers.
+    /// Distrusts the former issuers of a compromised manager, which outlive its removal.
     async fn revoke_remains(&self, node: &SpiffeId, compromised: bool, by: &SpiffeId, revision: u64) {
         if *node == self.managers.own {
             return;
         }
         let state = &self.managers.state;
-        let reason = if compromised { Reason::KeyCompromise } else { Reason::CessationOfOperation };
         state.wait_revision(revision, APPLIED_WITHIN).await;
-        revoke_tokens_of(state, node, reason, by).await;
         if compromised && let Err(failed) = self.distrust_former(node, by).await {
             // Issuers of an earlier membership. A repeated command distrusts them.
             warn!(explanation = %failed.explain(), "former issuers of the removed manager are not distrusted yet");

@@ -1,25 +1,20 @@
 //! Keeps chains below the former root until other programs have loaded the CRL of the new one.
 
 use certus_ca::{Effect, LifeCycleCommand};
-use certus_pki::{Certificate, Explain, Feature, Sha256};
+use certus_pki::{Certificate, Explain, Sha256};
 use tracing::{debug, info};
 
 use super::RootRotator;
 use crate::issuing::list_gate::{LOOK_MIN, Meanwhile};
 use crate::keys::signing_root::signing_root;
-use crate::state::features::use_feature;
 use crate::state::replicated_state::StateError;
 
 impl RootRotator {
     /// Holds back the root of the next rotation, if any program may check CRLs. Returns true if it is held.
-    ///
-    /// # Errors
-    /// It must be held, and a manager is too old for that.
     pub(super) async fn hold(&self, root: &Certificate) -> Result<bool, StateError> {
         if self.gate.passes(root, Meanwhile::FormerSigns).await? {
             return Ok(false);
         }
-        use_feature(&self.managers, Feature::ProgramsInForce).await?;
         self.set_hold(root.key_hash(), true).await.map(|()| true)
     }
 

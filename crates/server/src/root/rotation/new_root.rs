@@ -4,8 +4,8 @@ use certus_ca::IssuerPurpose;
 use certus_hsm::{CaKey, KeyPlace};
 use certus_pki::defaults::{BACKDATE, ROOT_LIFETIME};
 use certus_pki::{
-    CaPlan, Certificate, ClusterName, Diagnostic, Explain, Feature, Issuer, KeyType, Subject, UnixTime,
-    Validity, error_code,
+    CaPlan, Certificate, ClusterName, Diagnostic, Explain, Issuer, KeyType, Subject, UnixTime, Validity,
+    error_code,
 };
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
@@ -49,13 +49,7 @@ impl RootRotator {
         }
         let key = self.next_key(former, request)?;
         let serial = fresh_serial().map_err(|error| error.explain())?;
-        // Older managers and commands derive a root's key identifier from its key in another way.
-        let is_known = self.managers.state.uses(Feature::CompanyRoot).map_err(|error| error.explain())?
-            && (request.step() != Step::Prepare || request.copies_root);
-        let certificate = key.sign(|key| match is_known {
-            true => Issuer::cluster_root(&plan, subject.as_ref(), serial, key),
-            false => Issuer::self_signed(&plan, serial, key),
-        });
+        let certificate = key.sign(|key| Issuer::cluster_root(&plan, subject.as_ref(), serial, key));
         Ok(NewRoot {
             certificate: certificate.map_err(|error| error.explain())?,
             key,
@@ -69,8 +63,7 @@ impl RootRotator {
         let state = &self.managers.state;
         let from_now = Validity::starting(state.now(), ROOT_LIFETIME);
         let cluster = state.read(|view| certus_ca::cluster(view)).map_err(|error| error.explain())?;
-        let is_known = state.uses(Feature::TimeCorrection).map_err(|error| error.explain())?;
-        let Some(cluster) = cluster.filter(|_| is_known) else { return Ok(from_now) };
+        let Some(cluster) = cluster else { return Ok(from_now) };
         // The former root cross-signs it for the same time.
         let former = Certificate::from_der(&former.der).map_err(|error| error.explain())?;
         let not_before = cluster.founded_at.minus(BACKDATE).max(former.not_before);

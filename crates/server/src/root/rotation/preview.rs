@@ -6,9 +6,8 @@ use certus_pki::{Lifetime, SpiffeId};
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
 
-use super::{RootRotator, explain_offline};
+use super::{RootRotator, check_overlap, explain_offline};
 use crate::keys::KeysError;
-use crate::state::features::adoption_of;
 use crate::state::replicated_state::StateError;
 
 impl RootRotator {
@@ -20,22 +19,14 @@ impl RootRotator {
         by: &SpiffeId,
     ) -> Result<Vec<v1::Effect>, Diagnostic> {
         let state = &self.managers.state;
-        let adoption = adoption_of(&self.managers, &[certus_pki::Feature::LifeCycle], None)
-            .await
-            .map_err(|error| error.explain())?;
-        let will_adopt = adoption.is_some();
-        let mut commands = adoption.unwrap_or_default();
-        commands.push(match request.step() {
-            Step::Begin | Step::Compromised => {
-                Command::RotateRoot(self.throwaway_rotation(request, by).await?)
-            }
-            _ => self.end_command(request, by.clone(), will_adopt).await?.0,
-        });
-        let mut effects = state.preview(&commands).await.map_err(|error| error.explain())?;
-        let finishes = matches!(commands.last(), Some(Command::FinishRootRotation { .. }));
-        if finishes
-            || matches!(commands.last(), Some(Command::LifeCycle(LifeCycleCommand::FinishSoon { .. })))
-        {
+        let command = match request.step() {
+            Step::Begin | Step::Compromised => Command::RotateRoot(self.throwaway_rotation(request, by)?),
+            _ => self.end_command(request, by.clone()).await?.0,
+        };
+        let mut effects =
+            state.preview(std::slice::from_ref(&command)).await.map_err(|error| error.explain())?;
+        let finishes = matches!(command, Command::FinishRootRotation { .. });
+        if finishes || matches!(command, Command::LifeCycle(LifeCycleCommand::FinishSoon { .. })) {
             self.add_served(&mut effects, finishes).await.map_err(|error| error.explain())?;
         }
         if request.step() == Step::Begin || (finishes && self.is_held().map_err(|error| error.explain())?) {
@@ -64,13 +55,13 @@ impl RootRotator {
     }
 
     /// Builds a rotation to a throwaway root.
-    async fn throwaway_rotation(
+    fn throwaway_rotation(
         &self,
         request: &v1::RotateRootRequest,
         by: &SpiffeId,
     ) -> Result<RotateRoot, Diagnostic> {
         let overlap = Lifetime::from_secs(request.overlap_secs);
-        self.require_followers(overlap).await?;
+        check_overlap(overlap)?;
         let (cluster, former) = self.root_to_replace(&request.replaces)?;
         let is_planned = request.step() == Step::Begin;
         if is_planned {

@@ -2,13 +2,12 @@
 
 use certus_ca::{Command, Company, CompanyState, LifeCycleCommand, NameLimits, RootSignature};
 use certus_pki::chain::check_signed_root;
-use certus_pki::{Certificate, Csr, Diagnostic, Explain, Feature, SpiffeId, error_code};
+use certus_pki::{Certificate, Csr, Diagnostic, Explain, SpiffeId, error_code};
 use certus_wire::v1;
 use certus_wire::v1::company_root_request::Step;
 
 use super::RootRotator;
 use crate::state::company;
-use crate::state::features::use_feature;
 
 impl RootRotator {
     /// Carries out an operator's request.
@@ -30,8 +29,6 @@ impl RootRotator {
             Step::Check | Step::Complete => {
                 let signature = self.check_answer(&root, &request)?;
                 reply.unreachable_roots = self.roots_lost_by(&signature)?;
-                self.require_version("present a company's signature", |presence| presence.follows_company)
-                    .await?;
                 let signed = Company { state: CompanyState::Signed, signature, is_awaited: false };
                 reply.company = Some(
                     state
@@ -156,11 +153,6 @@ impl RootRotator {
     ) -> Result<(), Diagnostic> {
         let state = &self.managers.state;
         self.managers.require_majority().await.map_err(|error| error.explain())?;
-        for feature in [Feature::RootRotation, Feature::LifeCycle, Feature::CompanyRoot] {
-            use_feature(&self.managers, feature).await.map_err(|error| error.explain())?;
-        }
-        // An older manager only leaves out the steps.
-        let _ = use_feature(&self.managers, Feature::Checklist).await;
         let command = Command::from(LifeCycleCommand::SetRootSignature { signature, by });
         let effects = state.preview(std::slice::from_ref(&command)).await.unwrap_or_default();
         reply.epoch = self.answer(state.propose(&command).await.map_err(|error| error.explain())?)?.epoch;

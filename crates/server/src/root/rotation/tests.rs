@@ -45,32 +45,25 @@ async fn a_rotation_finishes_when_its_time_has_come() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_count_by_what_they_have_and_what_their_version_can_follow() {
+async fn nodes_count_by_what_they_have() {
     let cluster = SingleManager::start().await;
     let context = cluster.manager.context();
     let before = context.publisher.current().epoch();
     rotate(&cluster, Step::Begin).await;
     let after = context.publisher.current().epoch();
-    let presence = |epoch: Epoch, follows_roots| v1::Presence {
+    let presence = |epoch: Epoch| v1::Presence {
         enforced: Some(certus_wire::epoch_to_wire(epoch)),
-        follows_roots,
         ..v1::Presence::default()
     };
     let node = |id: &str| format!("spiffe://prod/worker/{id}").parse::<SpiffeId>().unwrap();
     let connected = Connected::from(
-        [
-            (node("late"), presence(before, true)),
-            (node("new"), presence(after, true)),
-            (node("old"), presence(after, false)),
-        ]
-        .map(|(node, presence)| (node.into(), presence.into())),
+        [(node("late"), presence(before)), (node("new"), presence(after))]
+            .map(|(node, presence)| (node.into(), presence.into())),
     );
     let followers = context.state.read(|view| Followers::read(view, &connected)).unwrap();
     let shown = followers.added_to(v1::RootRotation::default());
-    assert_eq!((shown.following, shown.behind), (1, 2));
-    let behind = shown.nodes_behind.iter().map(|behind| (behind.node.as_str(), behind.older_version));
-    let expected = [("spiffe://prod/worker/late", false), ("spiffe://prod/worker/old", true)];
-    assert_eq!(behind.collect::<Vec<_>>(), expected);
+    assert_eq!((shown.following, shown.behind), (1, 1));
+    assert_eq!(shown.nodes_behind[0].node, "spiffe://prod/worker/late");
     cluster.manager.shutdown().await.unwrap();
 }
 

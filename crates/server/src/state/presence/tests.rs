@@ -12,8 +12,8 @@ const ONE: Epoch = Epoch { generation: 0, revision: 1 };
 #[tokio::test]
 async fn a_wait_ends_with_the_last_report() {
     let presence = Presence::new();
-    let a = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
-    let b = presence.arrived(&node("b"), AT, Epoch::default(), &Features::default());
+    let a = presence.arrived(&node("a"), AT, Epoch::default());
+    let b = presence.arrived(&node("b"), AT, Epoch::default());
     presence.committed(ONE);
     let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
     let reports = async {
@@ -30,7 +30,7 @@ async fn a_wait_ends_with_the_last_report() {
 #[tokio::test(start_paused = true)]
 async fn a_wait_ends_after_its_limit_and_names_pending_nodes() {
     let presence = Presence::new();
-    presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
+    presence.arrived(&node("a"), AT, Epoch::default());
     presence.committed(ONE);
     let seen = presence.wait_enforced(ONE, Duration::from_secs(1)).await;
     assert_eq!(seen.pending, [node("a")]);
@@ -39,8 +39,8 @@ async fn a_wait_ends_after_its_limit_and_names_pending_nodes() {
 #[test]
 fn i10_a_node_in_a_later_generation_does_not_enforce() {
     let presence = Presence::new();
-    presence.arrived(&node("a"), AT, ONE, &Features::default());
-    presence.arrived(&node("b"), AT, Epoch { generation: 1, revision: 9 }, &Features::default());
+    presence.arrived(&node("a"), AT, ONE);
+    presence.arrived(&node("b"), AT, Epoch { generation: 1, revision: 9 });
     assert!(!presence.lock().all_enforce(ONE));
     assert_eq!(presence.enforcement(ONE).pending, [node("b")]);
 }
@@ -48,8 +48,7 @@ fn i10_a_node_in_a_later_generation_does_not_enforce() {
 #[test]
 fn i6_reported_numbers_cause_no_overflow() {
     let presence = Presence::new();
-    let streams =
-        ["a", "b"].map(|id| presence.arrived(&node(id), AT, Epoch::default(), &Features::default()));
+    let streams = ["a", "b"].map(|id| presence.arrived(&node(id), AT, Epoch::default()));
     presence.committed(ONE);
     presence.reported(&node("a"), streams[0], ONE, u32::MAX);
     presence.reported(&node("b"), streams[1], Epoch { revision: u64::MAX, ..ONE }, 7);
@@ -60,9 +59,9 @@ fn i6_reported_numbers_cause_no_overflow() {
 #[tokio::test]
 async fn a_wait_skips_replaced_streams_and_disconnected_nodes() {
     let presence = Presence::new();
-    presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
-    let again = presence.arrived(&node("a"), AT, ONE, &Features::default());
-    let late = presence.arrived(&node("b"), AT, Epoch::default(), &Features::default());
+    presence.arrived(&node("a"), AT, Epoch::default());
+    let again = presence.arrived(&node("a"), AT, ONE);
+    let late = presence.arrived(&node("b"), AT, Epoch::default());
     assert!(!presence.lock().all_enforce(ONE));
     presence.reported(&node("a"), again, Epoch::default(), 0);
     let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
@@ -75,15 +74,14 @@ async fn a_wait_skips_replaced_streams_and_disconnected_nodes() {
 #[tokio::test]
 async fn a_wait_includes_nodes_that_renew_and_skips_cut_ones() {
     let presence = Presence::new();
-    let streams =
-        ["a", "b"].map(|id| presence.arrived(&node(id), AT, Epoch::default(), &Features::default()));
+    let streams = ["a", "b"].map(|id| presence.arrived(&node(id), AT, Epoch::default()));
     presence.left(&node("a"), streams[0], AT);
     presence.committed(ONE);
     presence.left(&node("b"), streams[1], AT);
     let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
     let (seen, ()) = tokio::join!(wait, async {
         tokio::task::yield_now().await;
-        presence.arrived(&node("a"), AT, ONE, &Features::default());
+        presence.arrived(&node("a"), AT, ONE);
     });
     assert_eq!((seen.enforced, seen.pending.len()), (1, 0));
     // The wait for a reconnection is short.
@@ -102,7 +100,7 @@ async fn a_wait_includes_a_node_that_renewed_before_its_first_stream() {
     let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
     let (seen, ()) = tokio::join!(wait, async {
         tokio::task::yield_now().await;
-        presence.arrived(&node("a"), AT, ONE, &Features::default());
+        presence.arrived(&node("a"), AT, ONE);
     });
     assert_eq!(seen.enforced, 1);
 }
@@ -110,8 +108,8 @@ async fn a_wait_includes_a_node_that_renewed_before_its_first_stream() {
 #[test]
 fn an_old_stream_that_ends_late_does_not_count() {
     let presence = Presence::new();
-    let old = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
-    let new = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
+    let old = presence.arrived(&node("a"), AT, Epoch::default());
+    let new = presence.arrived(&node("a"), AT, Epoch::default());
     presence.left(&node("a"), old, AT);
     assert_eq!(presence.connected().iter().map(|one| one.since).collect::<Vec<_>>(), [AT.secs()]);
     presence.left(&node("a"), new, AT);
@@ -138,8 +136,8 @@ fn a_node_is_expected_until_another_manager_than_its_own_has_it() {
 #[test]
 fn a_list_of_connected_nodes_has_the_last_reports_and_does_not_change_later() {
     let presence = Presence::new();
-    let old = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
-    let new = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
+    let old = presence.arrived(&node("a"), AT, Epoch::default());
+    let new = presence.arrived(&node("a"), AT, Epoch::default());
     let before = presence.by_identity();
     presence.reported(&node("a"), new, ONE, 0);
     for (stream, kept) in [(new, 1), (old, 2)] {

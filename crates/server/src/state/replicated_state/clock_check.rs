@@ -9,7 +9,7 @@ use certus_ca::limits::PLAN_TOLERANCE;
 use certus_ca::{Command, LifeCycleCommand};
 use certus_pki::defaults::{CLOCK_BEHIND_MAX, CLOCK_JUMP_HOLD, CLOCK_LEAP_MAX};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Feature, UnixTime, error_code};
+use certus_pki::{UnixTime, error_code};
 use certus_raft::ProposeError;
 
 use super::{ReplicatedState, StateError};
@@ -87,7 +87,6 @@ impl ReplicatedState {
         );
         if let Some(now) = self.agreed_time().filter(|_| !leads_out)
             && let Some(known) = self.time_ahead_of(now)?
-            && self.uses(Feature::TimeCorrection)?
         {
             return Err(StateError::Clock(ClockError::Behind { now, known }));
         }

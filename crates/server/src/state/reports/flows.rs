@@ -246,7 +246,7 @@ impl Ending<'_> {
         });
         (cut + kept > 0).then(|| v1::FlowEnd {
             live: cut + kept,
-            cut: if report.tells_kept { cut } else { 0 },
+            cut,
             kept,
             kept_by: kept_by.into_iter().collect(),
             ..v1::FlowEnd::default()

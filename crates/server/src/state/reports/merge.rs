@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use certus_client::view::flows::has_failed_since;
 use certus_wire::v1;
 
 use super::flows::{add_name, add_numbers, limit_of};
@@ -40,10 +39,6 @@ pub(crate) fn merge(lists: Vec<v1::FlowList>, request: &v1::ListFlowsRequest) ->
             known.reporting = known.reporting.saturating_add(party.reporting);
         }
     }
-    // Older managers do not know these filters.
-    let only: HashSet<_> = request.only.iter().map(|flow| (&flow.caller, &flow.server)).collect();
-    flows.retain(|(caller, server), _| only.is_empty() || only.contains(&(caller, server)));
-    flows.retain(|_, flow| request.failing_since.is_none_or(|since| has_failed_since(flow, since)));
     let limit = limit_of(request);
     all.more = flows.len() > limit;
     all.flows = flows.into_values().take(limit).collect();

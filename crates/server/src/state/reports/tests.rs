@@ -96,32 +96,26 @@ fn a_filter_for_failures_leaves_out_strangers_and_old_ones_and_named_flows_are_w
 #[test]
 fn a_revocation_counts_as_cut_only_what_the_other_end_says_it_cuts() {
     let reports = Reports::default();
-    let record = |id: &str, tells_kept, links| {
-        reports.record(
-            &name(id).parse().unwrap(),
-            1,
-            v1::Traffic { links, tells_kept, ..Default::default() },
-            NOW,
-        );
+    let record = |id: &str, links| {
+        reports.record(&name(id).parse().unwrap(), 1, v1::Traffic { links, ..Default::default() }, NOW);
     };
     let certs = vec![v1::LiveCert { serial_end: 7, live: 0, kept: 2 }];
     let keeping =
         v1::Link { kept: 2, kept_by: "on_revocation: keep".into(), certs, ..link(false, "web-1", 2) };
-    record("cuts", true, vec![link(false, "web-1", 1)]);
-    record("keeps", true, vec![keeping]);
-    record("older", false, vec![link(false, "web-1", 4)]);
-    record("web-1", true, vec![link(true, "cuts", 1), link(true, "keeps", 2), link(true, "older", 4)]);
+    record("cuts", vec![link(false, "web-1", 1)]);
+    record("keeps", vec![keeping]);
+    record("web-1", vec![link(true, "cuts", 1), link(true, "keeps", 2)]);
     let counts = |request| {
         let list = listed(&[&reports], &request);
-        list.flows.iter().map(Cuts::of).map(|cuts| [cuts.cut, cuts.kept, cuts.unknown]).collect::<Vec<_>>()
+        list.flows.iter().map(Cuts::of).map(|cuts| [cuts.cut, cuts.kept]).collect::<Vec<_>>()
     };
-    let expected = [[1, 0, 0], [0, 2, 0], [0, 0, 4]];
+    let expected = [[1, 0], [0, 2]];
     assert_eq!(
         counts(v1::ListFlowsRequest { ending_nodes: vec![name("web-1")], ..Default::default() }),
         expected
     );
     let by_serial = v1::ListFlowsRequest { ending_serials: vec![7], ..Default::default() };
-    assert_eq!(counts(by_serial.clone()), [[0, 2, 0]]);
+    assert_eq!(counts(by_serial.clone()), [[0, 2]]);
     assert_eq!(counts(v1::ListFlowsRequest { distrusted_nodes: vec![name("web-1")], ..by_serial }), expected);
 }
 

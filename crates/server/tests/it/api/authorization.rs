@@ -390,3 +390,15 @@ async fn i6_unauthenticated_calls_are_rate_limited() {
             && refused.contains(&Some(error_code::RATE_LIMITED))
     );
 }
+
+/// A sidecar from before 0.1.0 sends its JWT in place of a join token. That path would not record the JWT as used.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_jwt_in_place_of_a_join_token_is_refused_with_the_upgrade_step() {
+    let cluster = Cluster::start().await;
+    let v1::LoginRequest { role, id, csr, .. } = request(&new_key(), "web-0");
+    let secret = b"eyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJ3ZWIifQ.c2lnbmF0dXJl".to_vec();
+    let mut client = BootstrapClient::new(anonymous(&cluster).await);
+    let refused = from_status(&client.join(v1::JoinRequest { secret, role, id, csr }).await.unwrap_err());
+    assert_eq!(refused.code, error_code::VERSIONS_DIFFER, "{refused}");
+    assert!(refused.hint.unwrap().contains("upgrade the image"));
+}

@@ -70,7 +70,7 @@ async fn a_join_and_a_renewal_with_lost_replies_issue_one_certificate_each() {
     join(&world.proxy.address(), &token, Role::Worker, &id, &key, &clock).await.unwrap();
     world.proxy.set(ProxyMode::Disconnect);
     let joined = join_any(&world.both(), &token, Role::Worker, &id, &key, &clock).await;
-    let (_, joined) = joined.map_err(|error| error.map(|error| error.explain())).unwrap();
+    let (_, joined) = joined.map_err(|error| error.explain()).unwrap();
     assert_eq!(world.certs_of("worker/web-1").await.len(), 1);
     assert_eq!(joined.managers, [world.cluster.address().to_string()]);
 
@@ -80,7 +80,7 @@ async fn a_join_and_a_renewal_with_lost_replies_issue_one_certificate_each() {
     let snapshot = certus_tls::Snapshot::new(Some(own.into()), joined.bundle.into());
     let publisher = certus_tls::Publisher::new(snapshot, system_clock());
     let api = Api::new(world.both(), publisher.credentials());
-    let managers = api.cluster(async |mut c| c.list_managers(v1::ListManagersRequest {}).await).await;
+    let managers = api.cluster(async |mut c| c.list_managers(v1::ListManagersRequest::default()).await).await;
     assert_eq!(managers.unwrap().managers[0].address, world.cluster.address().to_string());
     world.proxy.set(ProxyMode::HoldReplies);
     let fresh = PrivateKey::generate(KeyType::P256).unwrap();

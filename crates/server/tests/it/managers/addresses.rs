@@ -57,7 +57,7 @@ async fn i13_a_lagging_manager_follows_one_that_was_replaced_meanwhile() {
 }
 
 async fn leader(cluster: &Cluster) -> Option<String> {
-    let request = v1::ListManagersRequest {};
+    let request = v1::ListManagersRequest::default();
     let listed = cluster.operator().api().cluster(async |mut c| c.list_managers(request).await).await;
     listed.ok()?.managers.into_iter().find(|manager| manager.leader).map(|leads| leads.node)
 }
@@ -100,7 +100,8 @@ async fn a_manager_is_found_at_its_actual_address() {
     let address = moved.address().to_string();
     let first = cluster.operator_at(&cluster.address().to_string());
     eventually("its new address is on record", async || {
-        let listed = first.cluster(async |mut c| c.list_managers(v1::ListManagersRequest {}).await).await;
+        let listed =
+            first.cluster(async |mut c| c.list_managers(v1::ListManagersRequest::default()).await).await;
         listed.is_ok_and(|listed| listed.managers.iter().any(|manager| manager.address == address))
     })
     .await;
@@ -122,7 +123,8 @@ async fn wait_for_agreement(cluster: &Cluster, addresses: &[SocketAddr]) {
     for address in &expected {
         let api = cluster.operator_at(address);
         eventually("the managers have reached each other", async || {
-            let listed = api.cluster(async |mut c| c.list_managers(v1::ListManagersRequest {}).await).await;
+            let listed =
+                api.cluster(async |mut c| c.list_managers(v1::ListManagersRequest::default()).await).await;
             let managers = listed.map(|listed| listed.managers).unwrap_or_default();
             let mut known: Vec<String> = managers.iter().map(|manager| manager.address.clone()).collect();
             known.sort();
@@ -167,7 +169,8 @@ async fn a_manager_with_a_new_address_finds_a_leader_with_a_new_address() {
     // The manager that was just started leaves the next election to the other one.
     let leads = async |cluster: &Cluster| {
         let api = cluster.operator_at(&second.to_string());
-        let listed = api.cluster(async |mut c| c.list_managers(v1::ListManagersRequest {}).await).await;
+        let listed =
+            api.cluster(async |mut c| c.list_managers(v1::ListManagersRequest::default()).await).await;
         let managers = listed.map(|listed| listed.managers).unwrap_or_default();
         let leader = managers.into_iter().find(|manager| manager.leader);
         leader.map(|leader| leader.address == second.to_string())

@@ -99,7 +99,8 @@ async fn i10_credentials_issued_by_a_compromised_manager_are_revoked() {
     assert_eq!(refused.err().unwrap().explain().code, error_code::TOKEN_REVOKED);
     assert!(status().await.is_err());
     let first = Operator::new(&first.key, first.chain, first.bundle, address);
-    let refused = first.api().cluster(async |mut c| c.list_managers(v1::ListManagersRequest {}).await).await;
+    let refused =
+        first.api().cluster(async |mut c| c.list_managers(v1::ListManagersRequest::default()).await).await;
     assert_eq!(refused.unwrap_err().explain().code, error_code::ISSUER_NOT_ACTIVE);
     // Tokens created since then, from the next second on, are the operator's.
     let then = now();

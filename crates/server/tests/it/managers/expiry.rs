@@ -72,18 +72,19 @@ async fn i10_i13_an_expired_manager_may_only_renew_and_not_after_removal() {
     };
     // Both keys are on record, but expired certificates are only good for a renewal.
     let nobody = caller(Role::Worker, "web-1");
-    let refused = nobody.api().cluster(async |mut c| c.list_managers(v1::ListManagersRequest {}).await).await;
+    let refused =
+        nobody.api().cluster(async |mut c| c.list_managers(v1::ListManagersRequest::default()).await).await;
     assert_eq!(refused.unwrap_err().explain().code, error_code::EXPIRED);
     let expired = caller(Role::Manager, "m3");
     let refused =
-        expired.api().cluster(async |mut c| c.list_managers(v1::ListManagersRequest {}).await).await;
+        expired.api().cluster(async |mut c| c.list_managers(v1::ListManagersRequest::default()).await).await;
     assert_eq!(refused.unwrap_err().explain().code, error_code::EXPIRED);
 
     // A manager that was removed while it was off learns of it when it starts, and stops.
     let request = v1::RemoveManagerRequest { name: "m3".to_owned(), compromised: false, unrecorded: false };
     cluster.operator().api().cluster(async |mut c| c.remove_manager(request).await).await.unwrap();
     let refused =
-        expired.api().cluster(async |mut c| c.list_managers(v1::ListManagersRequest {}).await).await;
+        expired.api().cluster(async |mut c| c.list_managers(v1::ListManagersRequest::default()).await).await;
     assert_eq!(refused.unwrap_err().explain().code, error_code::REVOKED, "on the connection from before");
     cluster.start_other("m3").await;
     let why = cluster.other("m3").failed().await;

@@ -134,8 +134,8 @@ async fn i10_a_compromised_manager_is_refused_and_its_leaf_certificates_are_repl
     let second = cluster.other("m2").address().to_string();
     let token = token_at(&cluster, &second).await;
     let mut options = cluster.worker_options("web-1", Some(token));
-    options.managers = vec![second.clone()];
-    let node = certus_node::Node::start(options).await.unwrap();
+    options.settings.managers = vec![second.clone()];
+    let node = options.start().await.unwrap();
     let distrusted = issuer_of(&cluster, &serial_of(&node)).await;
     let serial = serial_of(&node);
     let away = cluster.other("m2").credentials();
@@ -167,8 +167,8 @@ async fn i10_a_removed_manager_can_be_declared_compromised_later() {
     let second = cluster.other("m2").address().to_string();
     let token = token_at(&cluster, &second).await;
     let mut options = cluster.worker_options("web-1", Some(token));
-    options.managers = vec![second];
-    let node = certus_node::Node::start(options).await.unwrap();
+    options.settings.managers = vec![second];
+    let node = options.start().await.unwrap();
     let issuer = issuer_of(&cluster, &serial_of(&node)).await;
     // The node's certificate is still valid, and the issuer stays trusted for a minute until the node renews.
     node.shutdown().await;
@@ -198,8 +198,8 @@ async fn nodes_of_a_removed_manager_renew_at_another_one() {
     let second = cluster.other("m2").address().to_string();
     let token = token_at(&cluster, &second).await;
     let mut options = cluster.worker_options("web-1", Some(token));
-    options.managers = vec![second];
-    let node = certus_node::Node::start(options).await.unwrap();
+    options.settings.managers = vec![second];
+    let node = options.start().await.unwrap();
     let serial = serial_of(&node);
     remove(&cluster, "manager/m2", false).await.unwrap();
     eventually("another manager renewed it", async || serial_of(&node) != serial).await;

@@ -65,19 +65,22 @@ async fn pair(cluster: &Cluster) -> (Node, Node, Vec<(String, TcpStream)>) {
     let service = echo().await;
     let mut options = cluster.worker_options("web-1", Some(cluster.token(|_| ()).await));
     let transports = Transport::ALL.map(|transport| (transport.to_string(), transport));
-    options.listeners.extend(transports.iter().map(|(name, transport)| listener(name, *transport, service)));
+    options
+        .settings
+        .listeners
+        .extend(transports.iter().map(|(name, transport)| listener(name, *transport, service)));
     let mut cutting = listener("cutting", Transport::Tcp, service);
     cutting.tls.lifecycle.on_expiry = Action::Cut;
-    options.listeners.push(cutting);
-    let one = Node::start(options).await.unwrap();
+    options.settings.listeners.push(cutting);
+    let one = options.start().await.unwrap();
 
     let mut options = cluster.worker_options("web-2", Some(cluster.token(|_| ()).await));
     let names = transports.into_iter().chain([("cutting".to_owned(), Transport::Tcp)]);
     for (name, transport) in names.clone() {
         let (id, at) = ("spiffe://prod/worker/web-1".parse().unwrap(), one.bound(&name).unwrap());
-        options.peers.push(PeerSpec::new(name, id, transport, at.to_string(), "127.0.0.1:0"));
+        options.settings.peers.push(PeerSpec::new(name, id, transport, at.to_string(), "127.0.0.1:0"));
     }
-    let two = Node::start(options).await.unwrap();
+    let two = options.start().await.unwrap();
     let mut streams = Vec::new();
     for (name, _) in names {
         let mut stream = TcpStream::connect(two.bound(&name).unwrap()).await.unwrap();
@@ -125,8 +128,8 @@ async fn connections_survive_renewals_and_end_with_a_revocation() {
 async fn a_connection_ends_when_the_identity_expires() {
     let cluster = Cluster::start().await;
     let mut options = cluster.worker_options("web-1", Some(cluster.token(|_| ()).await));
-    options.listeners.push(listener("web", Transport::Tcp, echo().await));
-    let one = Node::start(options).await.unwrap();
+    options.settings.listeners.push(listener("web", Transport::Tcp, echo().await));
+    let one = options.start().await.unwrap();
     shorten_lifetime(&cluster).await;
     let idle = Idle::join(&cluster, "idle").await;
     let mut options = ClientOptions::new(AcceptPolicy::new(workers()));
@@ -154,41 +157,31 @@ async fn a_connection_ends_when_the_identity_expires() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_receives_only_the_features_that_it_declares() {
+async fn a_worker_without_the_baseline_is_refused_by_name_until_it_is_upgraded() {
     let cluster = Cluster::start().await;
     let idle = Idle::join(&cluster, "idle").await;
-    takes_access_back();
-    for understands in [Features::own_names(), Vec::new()] {
-        let is_new = !understands.is_empty();
-        let (reports, mut updates) = idle.watch(&cluster, understands).await;
-        let first = updates.message().await.unwrap().unwrap();
-        assert_eq!(first.understands.is_empty(), !is_new, "{first:?}");
-        let holders = vec![cert_id_to_wire(idle.cert)];
-        reports.send(v1::WatchReport { holders, ..Default::default() }).await.unwrap();
-        let mut answers = Vec::new();
-        while is_new && answers.is_empty() {
-            if let Kind::Holders(error) = next_change(&mut updates).await {
-                answers.extend(error.holders);
-            }
-        }
-        // A node that would receive the first change has received it once two later ones have arrived.
-        for number in 0..2 {
-            let name = format!("gone-{is_new}-{number}");
-            Idle::join(&cluster, &name).await;
-            let request = v1::RevokeRequest { name, reason: 0 };
-            cluster.operator().api().cluster(async |mut c| c.revoke(request).await).await.unwrap();
-            loop {
-                match next_change(&mut updates).await {
-                    Kind::Holders(error) => answers.extend(error.holders),
-                    Kind::Delta(delta) if !delta.changes.is_empty() => break,
-                    _ => {}
-                }
-            }
-        }
-        assert_eq!(answers.len(), usize::from(is_new));
-        for answer in answers {
-            let leaf = leaf_of(&idle.publisher.credentials());
-            assert_eq!((&answer.chain[0], answer.revoked_at), (&leaf.der, None));
-        }
+    let refused = async || {
+        let status = cluster
+            .operator()
+            .api()
+            .cluster(async |mut c| c.status(v1::StatusRequest::default()).await)
+            .await;
+        Vec::from_iter(status.unwrap().refused.into_iter().map(|refused| refused.node))
+    };
+    for features in [0, 26] {
+        let refusal = idle.watch(&cluster, Features::own_names()[..features].to_vec()).await.err().unwrap();
+        assert!(refusal.message().starts_with("CT-3304"), "{refusal}");
+        assert_eq!(refused().await, ["spiffe://prod/worker/idle"]);
     }
+    let (reports, mut updates) = idle.watch(&cluster, Features::own_names()[..27].to_vec()).await.unwrap();
+    assert_eq!(updates.message().await.unwrap().unwrap().understands, Features::own_names());
+    assert!(refused().await.is_empty());
+    let holders = vec![cert_id_to_wire(idle.cert)];
+    reports.send(v1::WatchReport { holders, ..Default::default() }).await.unwrap();
+    let answer = loop {
+        if let Kind::Holders(mut answer) = next_change(&mut updates).await {
+            break answer.holders.remove(0);
+        }
+    };
+    assert_eq!((&answer.chain[0], answer.revoked_at), (&leaf_of(&idle.publisher.credentials()).der, None));
 }

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use certus_node::Node;
 use certus_testkit::cluster::{Cluster, eventually};
 use certus_wire::v1;
 
@@ -35,7 +34,7 @@ async fn an_identity_in_use_twice_is_reported_until_the_copy_stops() {
     let original = cluster.try_worker("web-1", None).await.unwrap();
     let mut options = cluster.worker_options("web-1", None);
     options.data_dir = cluster.data_dir("clone");
-    let clone = Node::start(options).await.unwrap();
+    let clone = options.start().await.unwrap();
     // Each one has a watch stream to either manager.
     eventually("the copy is reported", async || copied(&cluster).await.len() == 1).await;
     let found = copied(&cluster).await.remove(0);

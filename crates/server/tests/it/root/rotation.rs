@@ -14,7 +14,6 @@ use certus_wire::v1::rotate_root_request::Step;
 use test_requirements::takes_access_back;
 use tokio::net::TcpStream;
 
-use crate::support::scripted_node::Idle;
 use crate::support::traffic::{Traffic, echo_service, echoes, is_reached};
 
 async fn ask(cluster: &Cluster, request: v1::RotateRootRequest) -> Result<v1::RotateRootReply, ApiError> {
@@ -56,15 +55,15 @@ async fn proxied(cluster: &Cluster) -> (Node, Node, Entrances) {
     let mut first = cluster.worker_options("web-1", Some(cluster.token(|_| ()).await));
     let listener =
         |over: Transport| ListenerSpec::new(over.as_str(), over, any(), forward.clone(), id("web-2").into());
-    first.listeners = Transport::ALL.map(listener).into();
-    let first = Node::start(first).await.unwrap();
+    first.settings.listeners = Transport::ALL.map(listener).into();
+    let first = first.start().await.unwrap();
     let mut second = cluster.worker_options("web-2", Some(cluster.token(|_| ()).await));
     let peer = |over: Transport| {
         let address = first.bound(over.as_str()).unwrap().to_string();
         PeerSpec::new(over.as_str(), id("web-1"), over, address, any())
     };
-    second.peers = Transport::ALL.map(peer).into();
-    let second = Node::start(second).await.unwrap();
+    second.settings.peers = Transport::ALL.map(peer).into();
+    let second = second.start().await.unwrap();
     let entrances = Transport::ALL.map(|over| second.bound(over.as_str()).unwrap());
     (first, second, entrances)
 }
@@ -212,8 +211,8 @@ async fn a_node_of_a_compromised_manager_renews_after_the_root_was_replaced() {
     cluster.voters(3).await;
     let token = cluster.token(|_| ()).await;
     let mut options = cluster.worker_options("web-1", Some(token));
-    options.managers = vec![cluster.other("m2").address().to_string()];
-    let node = Node::start(options).await.unwrap();
+    options.settings.managers = vec![cluster.other("m2").address().to_string()];
+    let node = options.start().await.unwrap();
     let before = serial_of(&node);
     node.shutdown().await;
     let remove = v1::RemoveManagerRequest { name: "m2".to_owned(), compromised: true, unrecorded: false };
@@ -255,36 +254,13 @@ async fn an_offline_root_signs_the_next_one_outside_the_cluster() {
     let (next, former) = (Certificate::from_der(&prepared.root).unwrap(), prepared.former);
     let former = Issuer::from_der(&former).unwrap();
     let plan = CaPlan::same_as(&next, &"prod".parse().unwrap(), former.certificate().not_after);
-    let cross = former.sign_ca(&plan, &next.public_key, Serial::from_random([7; 16]), &key).unwrap();
+    let cross = former.cross_sign(&next, plan.validity, Serial::from_random([7; 16]), &key).unwrap();
     ask(&cluster, begin(cross.certificate().der.clone())).await.unwrap_or_else(|e| panic!("{}", e.explain()));
     eventually("nodes follow", async || roots_of(&first)[0] == next.key_hash()).await;
     open_all(&entrances).await;
     // The new root's key is online: it signs issuers, and the next rotation needs no file.
     rotate(&cluster, Step::Finish).await;
     rotate(&cluster, Step::Begin).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_rotation_waits_for_connected_nodes_of_an_older_version() {
-    let cluster = Cluster::start().await;
-    let current = cluster.worker("web-1").await;
-    let old = Idle::join(&cluster, "old-1").await;
-    let (reports, mut updates) = old.watch(&cluster, Vec::new()).await;
-    updates.message().await.unwrap().unwrap();
-    let begin = || v1::RotateRootRequest {
-        step: Step::Begin.into(),
-        overlap_secs: defaults::ROOT_OVERLAP.secs(),
-        ..Default::default()
-    };
-    let refused = ask(&cluster, begin()).await.unwrap_err().explain();
-    assert_eq!(refused.code, error_code::VERSIONS_DIFFER, "{refused}");
-    let text = refused.to_string();
-    assert!(text.contains("old-1") && !text.contains("web-1"), "{text}");
-    assert_eq!(roots_of(&current).len(), 1);
-
-    // It is no longer connected, so it is not in the way.
-    drop((reports, updates));
-    eventually("the rotation begins", async || ask(&cluster, begin()).await.is_ok()).await;
 }
 
 /// Replacing a compromised root makes another data key. Its file is written before the log decides, and takes

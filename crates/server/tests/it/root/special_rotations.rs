@@ -4,15 +4,11 @@
 use certus_node::{ApiError, Node, admin};
 use certus_pki::key::Passphrase;
 use certus_pki::{
-    CaPlan, Certificate, Change, Delta, Epoch, Explain, Issuer, PrivateKey, Purpose, Root, Serial, Sha256,
-    defaults, error_code, verify_peer,
+    CaPlan, Certificate, Explain, Issuer, PrivateKey, Root, Serial, Sha256, defaults, error_code,
 };
 use certus_testkit::cluster::{Cluster, eventually};
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
-use certus_wire::v1::watch_update::Kind;
-
-use crate::support::scripted_node::{Idle, next_change};
 
 fn request(step: Step) -> v1::RotateRootRequest {
     let overlap_secs = defaults::ROOT_OVERLAP.secs();
@@ -73,7 +69,7 @@ async fn begin_with(cluster: &Cluster, key: &PrivateKey, serial: u8) -> v1::Rota
     let next = Certificate::from_der(&prepared.root).unwrap();
     let former = Issuer::from_der(&prepared.former).unwrap();
     let plan = CaPlan::same_as(&next, &"prod".parse().unwrap(), former.certificate().not_after);
-    let cross = former.sign_ca(&plan, &next.public_key, Serial::from_random([serial; 16]), key).unwrap();
+    let cross = former.cross_sign(&next, plan.validity, Serial::from_random([serial; 16]), key).unwrap();
     let cross = cross.certificate().der.clone();
     let begun = ask(cluster, v1::RotateRootRequest { cross, ..request(Step::Begin) }).await;
     begun.unwrap_or_else(|error| panic!("{}", error.explain()))
@@ -132,47 +128,4 @@ async fn one_of_two_operators_replaces_a_stolen_root() {
     let late = ask(&cluster, request()).await.unwrap_err().explain();
     assert_eq!(late.code, error_code::ROOT_ROTATION, "{late}");
     assert_eq!(roots_of(&node), [key_of(&done.root)]);
-}
-
-/// A node of the first released version knows no other root than its own. The others present what leads there.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_an_older_version_goes_on_after_a_rotation() {
-    let cluster = Cluster::start().await;
-    let current = cluster.worker("web-1").await;
-    let old = Idle::join(&cluster, "old-1").await;
-    let own = old.publisher.current();
-    rotate(&cluster, Step::Begin, &current).await;
-    let (_reports, mut updates) = old.watch(&cluster, Vec::new()).await;
-    updates.message().await.unwrap().unwrap();
-    let finished = rotate(&cluster, Step::Finish, &current).await;
-
-    let finished = certus_wire::epoch(finished.epoch.as_ref());
-    let mut has = Epoch::default();
-    while has < finished {
-        match next_change(&mut updates).await {
-            Kind::Bundle(bundle) => {
-                assert_eq!(bundle.roots, [own.bundle().roots()[0].der().to_vec()]);
-                assert!(bundle.intermediates.is_empty());
-                has = certus_wire::epoch(bundle.epoch.as_ref());
-            }
-            Kind::Delta(delta) => {
-                let delta = Delta::try_from(&delta).unwrap();
-                assert!(!delta.changes.iter().any(|change| matches!(change, Change::RootsReplaced(_))));
-                has = delta.epoch;
-            }
-            _ => {}
-        }
-    }
-    let (now, newer) = (current.credentials().now(), current.credentials().current());
-    let chain = |of: &certus_tls::Snapshot| of.identity().unwrap().chain().to_vec();
-    verify_peer(&chain(&newer), own.bundle(), now, Purpose::Server).unwrap();
-    verify_peer(&chain(&own), newer.bundle(), now, Purpose::Client).unwrap();
-
-    // The report of the other node may be on its way.
-    eventually("the status names it", async || {
-        let rotation = status(&cluster).await.rotation.unwrap();
-        let is_old = |behind: &v1::NodeBehind| behind.older_version && behind.node.ends_with("/old-1");
-        (rotation.following, rotation.behind) == (1, 1) && rotation.nodes_behind.iter().all(is_old)
-    })
-    .await;
 }

@@ -45,7 +45,7 @@ impl ForgedManager {
     /// Lets a node call it, which always fails; returns why.
     async fn called_by(&self, node: &Node) -> ErrorCode {
         let api = Api::new(vec![self.address.clone()], node.credentials());
-        let request = v1::ListManagersRequest {};
+        let request = v1::ListManagersRequest::default();
         api.cluster(async |mut c| c.list_managers(request).await).await.unwrap_err().explain().code
     }
 
@@ -78,7 +78,9 @@ async fn every_node_refuses_a_manager_made_with_a_stolen_root_after_its_replacem
     let issuer = root.sign_ca(&plan, issuer_key.public_key(), Serial::from_random([8; 16]), &stolen).unwrap();
     let validity = Validity::starting(now, Lifetime::from_days(1));
     let plan = LeafPlan { identity, public_key: key.public_key().clone(), sans: Vec::new(), validity };
-    let leaf = issuer.sign_leaf(&plan, Serial::from_random([9; 16]), &issuer_key).unwrap();
+    let leaf = issuer
+        .sign_leaf(certus_pki::NodeSubject::Id, &plan, Serial::from_random([9; 16]), &issuer_key)
+        .unwrap();
     let identity = Identity::new(&key, vec![leaf, issuer.certificate().der.clone()]).unwrap();
     let snapshot = Snapshot::new(Some(Arc::new(identity)), bundle);
     let forged = ForgedManager::start(Publisher::new(snapshot, system_clock())).await;

@@ -37,13 +37,14 @@ impl Idle {
         &self,
         cluster: &Cluster,
         understands: Vec<String>,
-    ) -> (mpsc::Sender<v1::WatchReport>, certus_wire::rpc::Incoming<v1::WatchUpdate>) {
+    ) -> Result<(mpsc::Sender<v1::WatchReport>, certus_wire::rpc::Incoming<v1::WatchUpdate>), tonic::Status>
+    {
         let (address, credentials) = (cluster.address().to_string(), self.publisher.credentials());
         let channel = manager_channel(address, ExpectedManager::default(), credentials, Metrics::new());
         let (reports, outgoing) = mpsc::channel(8);
         reports.send(v1::WatchReport { understands, ..Default::default() }).await.unwrap();
-        let updates = NodeClient::new(channel).watch(ReceiverStream::new(outgoing)).await.unwrap();
-        (reports, updates.into_inner())
+        let updates = NodeClient::new(channel).watch(ReceiverStream::new(outgoing)).await?;
+        Ok((reports, updates.into_inner()))
     }
 }
 

@@ -38,11 +38,11 @@ impl Traffic {
     pub(crate) async fn start(cluster: &Cluster, count: usize) -> Traffic {
         let (forward, all) = (echo_service().await, "spiffe://prod/worker/*".parse::<IdPattern>().unwrap());
         let mut server = cluster.worker_options("web-1", Some(cluster.token(|_| ()).await));
-        server.listeners.extend(Transport::ALL.map(|over| {
+        server.settings.listeners.extend(Transport::ALL.map(|over| {
             let allow = Allow::Id(all.clone());
             ListenerSpec::new(over.as_str(), over, "127.0.0.1:0", forward.clone(), allow)
         }));
-        let mut workers = vec![Node::start(server).await.unwrap()];
+        let mut workers = vec![server.start().await.unwrap()];
         let (stop, mut exchanges, mut tasks) = (Arc::new(AtomicBool::new(false)), Vec::new(), JoinSet::new());
         for number in 2..=count {
             let mut options =
@@ -50,8 +50,8 @@ impl Traffic {
             let over = Transport::ALL[number % Transport::ALL.len()];
             let at = workers[0].bound(over.as_str()).unwrap().to_string();
             let id = workers[0].identity().unwrap().clone();
-            options.peers.push(PeerSpec::new("web-1", id, over, at, "127.0.0.1:0"));
-            let worker = Node::start(options).await.unwrap();
+            options.settings.peers.push(PeerSpec::new("web-1", id, over, at, "127.0.0.1:0"));
+            let worker = options.start().await.unwrap();
             let seen = Arc::new(Exchanges::default());
             tasks.spawn(exchange(worker.bound("web-1").unwrap(), seen.clone(), stop.clone()));
             exchanges.push(seen);

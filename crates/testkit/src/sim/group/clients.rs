@@ -57,8 +57,11 @@ impl<W: Workload> Group<W> {
     pub(super) fn propose(&mut self, id: MemberId) {
         let Some(host) = self.hosts.get(&id) else { return };
         if host.replica.is_some() {
-            let command = self.clients.command(&mut self.rng, self.history.known(), host.now());
-            self.send(id, command);
+            let mut commands = self.clients.setup(self.history.known());
+            if commands.is_empty() {
+                commands.push(self.clients.command(&mut self.rng, self.history.known(), host.now()));
+            }
+            commands.into_iter().for_each(|command| self.send(id, command));
         }
     }
 

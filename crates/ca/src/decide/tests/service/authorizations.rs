@@ -1,6 +1,5 @@
 //! Tests of the feature `life-cycle` for ACME clients: outcomes of authorizations, common names, issuers.
 
-use super::life_cycle::adopt;
 use super::*;
 use crate::{AuthorizationId, AuthorizationOutcome, authorization, service_successor};
 
@@ -8,7 +7,7 @@ const NAME: &str = "web.apps.internal";
 
 #[test]
 fn the_outcome_of_an_authorization_is_final_until_it_is_forgotten() {
-    let mut services = Services::new();
+    let mut services = Services::with_features(&[]);
     let (account, now) = (services.account(false), services.world.now);
     let id = |number| AuthorizationId {
         account,
@@ -29,7 +28,7 @@ fn the_outcome_of_an_authorization_is_final_until_it_is_forgotten() {
     let failed = AuthorizationOutcome::Failed { challenge, problem: "dns".into(), why: "no record".into() };
     assert!(matches!(record(&mut services, id(1), &failed), Err(Refusal::FeatureUnknown { .. })));
 
-    adopt(&mut services.world);
+    services.world.use_features(Feature::KNOWN);
     for later in [&failed, &proven, &AuthorizationOutcome::Deactivated] {
         record(&mut services, id(1), later).unwrap();
         assert_eq!(outcome(&services, 1).as_ref(), Some(&failed));
@@ -50,7 +49,7 @@ fn the_outcome_of_an_authorization_is_final_until_it_is_forgotten() {
 
 #[test]
 fn only_a_dns_name_becomes_the_common_name() {
-    let mut services = Services::new();
+    let mut services = Services::with_features(&[]);
     let subject = |services: &mut Services, all: &[&str]| {
         let (holder, names) = (ServiceHolder::Manager(manager("m1")), names(all));
         let asked = ServiceRequest {
@@ -61,7 +60,7 @@ fn only_a_dns_name_becomes_the_common_name() {
         Certificate::from_der(&services.issue(&asked).unwrap().1.der).unwrap().subject
     };
     assert_eq!(subject(&mut services, &["10.0.0.7"]), "CN=10.0.0.7", "as earlier versions plan it");
-    adopt(&mut services.world);
+    services.world.use_features(Feature::KNOWN);
     assert_eq!(subject(&mut services, &["10.0.0.7"]), "");
     let long = format!("{}.internal", "a".repeat(60));
     assert_eq!(subject(&mut services, &["10.0.0.7", &long, NAME]), format!("CN={NAME}"));
@@ -69,21 +68,20 @@ fn only_a_dns_name_becomes_the_common_name() {
 
 #[test]
 fn an_issuer_with_a_noncritical_constraint_needs_the_feature() {
-    let mut services = Services::new();
+    let mut services = Services::with_features(&[]);
     let (world, key) = (&mut services.world, services.issuer_key.public_key());
     let (subject, serial) = (Subject::common_name("prod services m1").unwrap(), world.serial());
     let validity = Validity::starting(world.now, defaults::ISSUER_LIFETIME);
     let issuer = world.root.sign_noncritical_service_issuer(&subject, key, validity, serial, &world.root_key);
     let add = ServiceCommand::AddIssuer { der: issuer.unwrap().certificate().der.clone(), by: manager("m1") };
     assert!(services.apply(add.clone()).is_err());
-    adopt(&mut services.world);
+    services.world.use_features(Feature::KNOWN);
     services.apply(add).unwrap();
 }
 
 #[test]
 fn only_an_order_that_names_a_certificate_is_its_successor() {
     let mut services = Services::new();
-    adopt(&mut services.world);
     let account = services.account(true);
     let [first, second] =
         [1, 2].map(|number| services.issue(&request(account, number, NAME, &key())).unwrap().1.cert);

@@ -8,12 +8,6 @@ use crate::{
     CreateToken, Credential, LifeCycleCommand, Outcome, Permit, Subject, Target, Terms, permits, preview,
 };
 
-pub(super) fn adopt(world: &mut World) {
-    let feature = certus_pki::Feature::LifeCycle.name().to_owned();
-    let members = crate::read::managers(&world.store).unwrap().iter().map(|manager| manager.member).collect();
-    world.apply(&Command::UseFeature { feature, members, by: manager("m1") }).unwrap();
-}
-
 fn names_of(world: &World, command: Command, subject: Subject, outcome: Outcome) -> Vec<String> {
     let effects = preview(&world.store, world.now, &[command]).unwrap().unwrap();
     effects.find(subject, outcome).map(|effect| effect.names.clone()).unwrap_or_default()
@@ -23,10 +17,7 @@ fn names_of(world: &World, command: Command, subject: Subject, outcome: Outcome)
 #[test]
 fn a_renewal_replaces_only_the_certificate_of_its_account_and_kind_of_key() {
     for is_upgraded in [false, true] {
-        let mut services = Services::new();
-        if !is_upgraded {
-            adopt(&mut services.world);
-        }
+        let mut services = if is_upgraded { Services::with_features(&[]) } else { Services::new() };
         let (names, ttl, by) = (names(&["*.apps.internal"]), defaults::TOKEN_TTL, operator());
         let create = CreateServiceToken { token: TOKEN, names, proven: true, ttl, uses: 2, by };
         services.apply(ServiceCommand::CreateToken(create)).unwrap();
@@ -42,9 +33,7 @@ fn a_renewal_replaces_only_the_certificate_of_its_account_and_kind_of_key() {
         let ecdsa = issue(&mut services, one, KeyType::P256);
         let of_other = issue(&mut services, other, KeyType::P256);
         let renewed = issue(&mut services, one, KeyType::P256);
-        if is_upgraded {
-            adopt(&mut services.world);
-        }
+        services.world.use_features(Feature::KNOWN);
         let other_renewed = issue(&mut services, other, KeyType::P256);
         let successor = |cert| service_cert(&services.world.store, &cert).unwrap().unwrap().replaced_by;
         assert_eq!([rsa, ecdsa, of_other].map(successor), [None, Some(renewed), Some(other_renewed)]);
@@ -54,7 +43,6 @@ fn a_renewal_replaces_only_the_certificate_of_its_account_and_kind_of_key() {
 #[test]
 fn an_operators_tokens_close_with_her_certificate_and_above_her_grant() {
     let mut world = World::initialised();
-    adopt(&mut world);
     world.admin(1, "ann");
     let ann = identity(Role::Client, "ann");
     let [usual, long] =
@@ -74,8 +62,8 @@ fn an_operators_tokens_close_with_her_certificate_and_above_her_grant() {
 
 #[test]
 fn tokens_that_a_thief_has_or_has_changed_are_listed() {
-    let mut world = World::initialised();
-    adopt(&mut world);
+    let mut world = World::without_features();
+    world.use_features(released_features());
     world.admin(1, "ann");
     let ann = identity(Role::Client, "ann");
     let token = world.create(CreateToken { uses: 50, ..world.token(2) }).unwrap();
@@ -98,7 +86,6 @@ fn tokens_that_a_thief_has_or_has_changed_are_listed() {
 #[test]
 fn a_time_in_the_future_confirms_no_account() {
     let mut world = World::initialised();
-    adopt(&mut world);
     let unchanged_since = Some(world.now.plus(Lifetime::from_days(1)));
     let confirm = LifeCycleCommand::Confirm { account: None, unchanged_since, by: operator() };
     assert!(matches!(world.apply(&confirm.into()), Err(Refusal::OutOfBounds { .. })));
@@ -108,7 +95,6 @@ fn a_time_in_the_future_confirms_no_account() {
 fn i10_a_token_that_ends_while_the_time_is_ahead_takes_its_certificates_along() {
     for is_revoked in [false, true] {
         let mut services = Services::new();
-        adopt(&mut services.world);
         let account = services.account(true);
         let cert = services.issue(&request(account, 1, "web.apps.internal", &key())).unwrap().1.cert;
         let world = &mut services.world;
@@ -127,8 +113,7 @@ fn i10_a_token_that_ends_while_the_time_is_ahead_takes_its_certificates_along() 
 /// `token revoke` would leave the certificates of the thief's other accounts valid.
 #[test]
 fn the_advice_for_the_token_of_an_ended_account_revokes_its_certificates() {
-    let mut services = Services::new();
-    adopt(&mut services.world);
+    let mut services = Services::with_features(released_features());
     let (names, ttl, by) = (names(&["web.internal"]), defaults::TOKEN_TTL, operator());
     let create = CreateServiceToken { token: TOKEN, names, proven: true, ttl, uses: 2, by };
     services.apply(ServiceCommand::CreateToken(create)).unwrap();
@@ -138,4 +123,9 @@ fn the_advice_for_the_token_of_an_ended_account_revokes_its_certificates() {
         preview(&services.world.store, services.world.now, &[Command::Service(end)]).unwrap().unwrap();
     let (_, advice) = effects.find(Subject::ServiceToken, Outcome::StillOpen).unwrap().describe();
     assert!(advice.unwrap().contains("certus cert revoke --token ID"), "{advice:?}");
+}
+
+/// Returns the features of a cluster that can still go back to 0.1.0. A later one revokes a thief's tokens itself.
+fn released_features() -> &'static [Feature] {
+    &Feature::KNOWN[..Feature::KNOWN.partition_point(|feature| *feature <= Feature::LAST_OF_BASELINE)]
 }

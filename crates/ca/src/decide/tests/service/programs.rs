@@ -5,7 +5,6 @@ mod rotation;
 
 use certus_pki::{Grant, Purpose, Role, SpiffeId, verify_peer};
 
-use super::life_cycle::adopt;
 use super::*;
 use crate::limits::DEPENDENTS_A_DAY_MAX;
 use crate::record::DayCount;
@@ -15,8 +14,10 @@ use crate::{CreateToken, IssuerPurpose, IssuerState, Target, all_issuers, depend
 
 /// A cluster with the worker `db-1`, which has two names.
 fn with_worker() -> Services {
-    let mut services = Services::new();
-    adopt(&mut services.world);
+    add_worker(Services::new())
+}
+
+fn add_worker(mut services: Services) -> Services {
     let sans = names(&["db.internal", "*.apps.internal"]);
     services.world.create(CreateToken { sans, ..services.world.token(9) }).unwrap();
     services.world.join(9, "db-1", &key()).unwrap();
@@ -163,10 +164,7 @@ fn a_worker_is_told_to_renew_a_name_that_it_has_lost() {
 #[test]
 fn a_name_that_a_token_loses_is_revoked_and_refused_at_once() {
     for has_feature in [false, true] {
-        let mut services = with_worker();
-        if has_feature {
-            services.use_granted_names();
-        }
+        let mut services = add_worker(Services::granting_names(has_feature));
         let certs =
             ["web.apps.internal", "db.internal"].map(|name| services.issue(&program(&[name])).unwrap().1);
         let record = crate::node(&services.world.store, &worker("db-1")).unwrap().unwrap();
@@ -182,7 +180,7 @@ fn a_name_that_a_token_loses_is_revoked_and_refused_at_once() {
         assert_eq!(services.issue(&program(&["db.internal"])).is_err(), has_feature);
 
         // The worker's renewal revokes what an earlier version has left.
-        services.use_granted_names();
+        services.world.use_features(&[Feature::GrantedNames]);
         services.world.renew(&record.identity, record.newest, &key()).unwrap();
         assert_eq!(certs.each_ref().map(|cert| is_revoked(&services, cert)), [false, true]);
         assert!(matches!(
@@ -244,7 +242,6 @@ fn the_grant_operate_gives_only_what_a_token_for_services_would() {
         .unwrap();
     let web = || by_hand(&ann, "CN=web.apps.internal", &["web.apps.internal"]);
     services.issue(&web()).unwrap();
-    services.use_granted_names();
     for (subject, name) in [
         ("CN=WEB.apps.internal", "web.apps.internal"),
         ("CN=web.apps.internal", "bank.internal"),
@@ -293,7 +290,6 @@ fn a_certificate_by_hand_is_due_30_days_ahead_until_it_is_issued_again() {
 fn the_issuer_and_its_list_outlast_a_long_certificate_when_their_manager_is_removed() {
     let mut services = Services::new();
     services.world.second_manager(2);
-    adopt(&mut services.world);
     let not_after = services.world.now.plus(Lifetime::from_days(300));
     let request = ServiceRequest { not_after: Some(not_after), ..by_hand(&operator(), "CN=ann", &[]) };
     services.issue(&request).unwrap();

@@ -2,7 +2,6 @@
 
 use certus_pki::{Grant, Role, SpiffeId, UnixTime};
 
-use super::life_cycle::adopt;
 use super::*;
 use crate::tests::identity;
 use crate::{
@@ -20,8 +19,10 @@ fn ann() -> SpiffeId {
 
 /// A cluster with the admin `ann`, and a token of `by` for two ranges that lasts until it is revoked.
 fn with_token(proven: bool, by: SpiffeId) -> Services {
-    let mut services = Services::new();
-    adopt(&mut services.world);
+    add_token(Services::new(), proven, by)
+}
+
+fn add_token(mut services: Services, proven: bool, by: SpiffeId) -> Services {
     services.world.admin(1, "ann");
     let create =
         CreateServiceToken { token: TOKEN, names: Vec::new(), proven, ttl: defaults::TOKEN_TTL, uses: 9, by };
@@ -121,10 +122,7 @@ fn the_tokens_that_a_thief_created_or_gave_ranges_are_traced() {
 #[test]
 fn only_a_new_account_of_a_secret_url_renews_the_certificate_of_another() {
     for has_feature in [false, true] {
-        let mut services = with_token(true, operator());
-        if has_feature {
-            services.use_granted_names();
-        }
+        let mut services = add_token(Services::granting_names(has_feature), true, operator());
         let [first, second, third] = [(); 3].map(|()| services.create_account(&key()).unwrap());
         let orders = [
             (first, 1, "10.0.0.1"),

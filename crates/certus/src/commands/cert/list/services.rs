@@ -32,10 +32,6 @@ pub(super) async fn stream(
         let wanted = u32::try_from(left).unwrap_or(PAGE).clamp(1, PAGE);
         let page_request = request(list, SortOrder::Expires, now, after.clone(), wanted);
         let mut page = managers.certs(v1::ListCertsRequest { services: true, ..page_request }).await?;
-        // A manager of an earlier release knows no services, and lists nodes again.
-        if !page.certs.is_empty() {
-            return Ok(None);
-        }
         selection(list).retain(&mut page, now);
         if left == 0 {
             let is_more = !page.services.is_empty() || !page.next.is_empty();

@@ -1,5 +1,4 @@
-//! Finds the service certificates that are valid after their name was revoked: those that were issued meanwhile, and
-//! those that a manager of an earlier version leaves.
+//! Finds the service certificates that are valid after their name was revoked: those that were issued meanwhile.
 
 use certus_client::operator::{ManagerClient, PAGE};
 use certus_pki::{Diagnostic, San, UnixTime};
@@ -70,8 +69,7 @@ async fn find(
         let with_name =
             page.services.iter().filter(|cert| cert.names.contains(&name) || cert.own_name == name);
         found.extend(with_name.filter(is_valid).map(|cert| StillValid::of(context, cert)));
-        // A manager of an earlier release knows no services, and lists nodes.
-        if page.next.is_empty() || !page.certs.is_empty() || found.len() >= NAMED_MAX {
+        if page.next.is_empty() || found.len() >= NAMED_MAX {
             found.truncate(NAMED_MAX);
             return Ok(found);
         }

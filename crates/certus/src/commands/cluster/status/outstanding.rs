@@ -83,7 +83,7 @@ impl OutstandingData {
     }
 }
 
-/// Returns true if the issuer signs. Older managers report no others.
+/// Returns true if the issuer signs.
 pub(super) fn is_signing(status: &v1::ClusterStatus, issuer: &v1::Authority) -> bool {
     let mut retiring = status.outstanding.iter().flat_map(|outstanding| &outstanding.retiring);
     !retiring.any(|issuers| issuers.key_hashes.contains(&issuer.key_hash))

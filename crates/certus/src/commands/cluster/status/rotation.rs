@@ -18,7 +18,7 @@ pub(super) struct RotationData {
     former_key_hash: Option<String>,
     /// When the former root is no longer trusted.
     finish_at: Option<String>,
-    /// Until when external clients that trust only an earlier root accept the cluster's certificates.
+    /// Until when external clients that trust only `prod root` accept the cluster's certificates.
     old_files_until: Option<String>,
     /// The subjects of these roots.
     old_files_roots: Vec<String>,
@@ -37,6 +37,7 @@ struct NodeBehind {
     node: String,
     /// True if the node's version is too old for a root rotation. The node then keeps the former root until
     /// that root expires.
+    /// Always false: managers refuse such nodes.
     older_version: bool,
     /// True if only the files that the node keeps for other programs lack the new root.
     files: bool,
@@ -47,7 +48,7 @@ impl RotationData {
         let former = rotation.replaced.as_ref();
         let node = |behind: &v1::NodeBehind| NodeBehind {
             node: behind.node.clone(),
-            older_version: behind.older_version,
+            older_version: false,
             files: behind.files,
         };
         RotationData {
@@ -99,27 +100,17 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
             lines.push(("", format!("certus cluster root rotate {finish}{undo}")));
         }
     }
-    let of_version = |older: bool| {
-        rotation.nodes_behind.iter().filter(move |node| node.older_version == older && !node.files)
-    };
     let unnamed = rotation.behind.saturating_sub(rotation.nodes_behind.len() as u64);
     lines.extend(
-        named(of_version(false), unnamed).map(|nodes| ("old root", format!("not replaced yet at {nodes}"))),
+        named(rotation.nodes_behind.iter().filter(|node| !node.files), unnamed)
+            .map(|nodes| ("old root", format!("not replaced yet at {nodes}"))),
     );
     lines
         .extend(named(rotation.nodes_behind.iter().filter(|node| node.files), 0).map(|nodes| {
             ("old root", format!("not replaced yet in the files of other programs at {nodes}"))
         }));
-    lines.extend(named(of_version(true), 0).map(|nodes| {
-        let text = format!("kept by {nodes}: install this version there before that root expires");
-        ("old root", text)
-    }));
     if let Some(until) = rotation.old_files_until.map(format::at).filter(|until| *until > now) {
-        let roots = match &rotation.old_files_roots[..] {
-            // An older manager does not name the roots.
-            [] => "an earlier root".to_owned(),
-            roots => format!("`{}`", roots.join("` or `")),
-        };
+        let roots = format!("`{}`", rotation.old_files_roots.join("` or `"));
         let until = match is_awaited || company == Some("through_former_root") {
             true => "the company has signed the new root".to_owned(),
             false => until.date(),
@@ -162,23 +153,21 @@ mod tests {
         lines.collect::<Vec<_>>().join("\n")
     }
 
-    fn behind(id: &str, older_version: bool) -> v1::NodeBehind {
-        v1::NodeBehind { node: format!("spiffe://prod/worker/{id}"), older_version, files: false }
+    fn behind(id: &str) -> v1::NodeBehind {
+        v1::NodeBehind { node: format!("spiffe://prod/worker/{id}"), ..Default::default() }
     }
 
     #[test]
-    fn nodes_without_the_new_root_are_named_by_the_reason() {
+    fn nodes_without_the_new_root_are_named() {
         let all = status(|_| ());
         assert!(all.contains("until 2027-02-14") && all.contains("3 of 3 connected nodes"), "{all}");
         assert!(!all.contains("old root"), "{all}");
         let some = status(|rotation| {
             rotation.behind = 25;
-            rotation.nodes_behind = (1..=6).map(|number| behind(&format!("web-{number}"), false)).collect();
-            rotation.nodes_behind.push(behind("old-1", true));
+            rotation.nodes_behind = (1..=6).map(|number| behind(&format!("web-{number}"))).collect();
         });
         assert!(some.contains("3 of 28 connected nodes"), "{some}");
-        assert!(some.contains("not replaced yet at web-1, web-2, web-3, web-4, web-5 and 19 more"), "{some}");
-        assert!(some.contains("kept by old-1: install"), "{some}");
+        assert!(some.contains("not replaced yet at web-1, web-2, web-3, web-4, web-5 and 20 more"), "{some}");
     }
 
     #[test]
@@ -186,11 +175,11 @@ mod tests {
         let until = |days: i64| {
             status(|rotation| {
                 rotation.replaced = None;
+                rotation.old_files_roots = vec!["prod root".to_owned()];
                 rotation.old_files_until = Some(NOW.secs() + days * DAY);
             })
         };
-        let text =
-            "old files|other programs that have only an earlier root accept the cluster until 2027-01-25";
+        let text = "old files|other programs that have only `prod root` accept the cluster until 2027-01-25";
         assert_eq!(until(10), text);
         assert_eq!(until(-1), "");
     }

@@ -57,7 +57,9 @@ fn foreign_web_2() -> Result<(Identity, Sha256), Diagnostic> {
         sans: Vec::new(),
         validity,
     };
-    let leaf = issuer.sign_leaf(&plan, serial(&leaf_key), &issuer_key).map_err(diagnostic)?;
+    let leaf = issuer
+        .sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial(&leaf_key), &issuer_key)
+        .map_err(diagnostic)?;
     let chain = vec![leaf, issuer.certificate().der.clone(), root.certificate().der.clone()];
     let identity = Identity::new(&leaf_key, chain).map_err(|error| error.explain())?;
     Ok((identity, root.key_hash()))

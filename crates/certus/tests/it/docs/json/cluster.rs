@@ -146,7 +146,7 @@ pub(super) fn nodes(book: &Book) {
     ask("certus cluster clock --accept", &["cluster", "clock", "--accept"]);
     ask("certus cert list", &["cert", "list", "--all"]);
     ask("certus node info", &["node", "info", "away"]);
-    ask("certus cluster operators create", &["cluster", "operator", "--data-dir", "m1"]);
+    ask("certus cluster operators create", &["cluster", "operators", "create", "--data-dir", "m1"]);
 
     for step in [&[][..], &["--undo"], &["--compromised", "--yes"]] {
         let rotate = [&["cluster", "root", "rotate"][..], step].concat();

@@ -18,7 +18,7 @@ fn apache_asks_about_its_clients_and_knows_only_the_root() {
     world.run(&["cert", "ca", "--cn", "Ours", "-o", "certs"]).ok();
     issue(&world, "certs", "proxy.test", &[]);
     let (manager, _) = manager_for_others(&world);
-    world.run(&["cluster", "operator", "--data-dir", "m1", "--id", "bob", "--home", "bob"]).ok();
+    world.run(&["cluster", "operators", "create", "--data-dir", "m1", "--id", "bob", "--home", "bob"]).ok();
     let listen = port();
     let config = format!(
         "Listen 127.0.0.1:{listen}

@@ -188,9 +188,8 @@ impl Caller {
                     self.members.lock().unwrap().push_back(member);
                 }
                 // Removing a compromised manager invalidates every token.
-                (Err(Some(error)), _) if error.explain().code == error_code::TOKEN_REVOKED => {}
-                (Err(Some(error)), _) => self.failed("join", &error),
-                (Err(None), _) => unreachable!("there are addresses"),
+                (Err(error), _) if error.explain().code == error_code::TOKEN_REVOKED => {}
+                (Err(error), _) => self.failed("join", &error),
             }
         }
     }

@@ -32,8 +32,6 @@ pub(crate) enum Kind {
     IsUnknown,
     /// A token pins the new root, which a follower presents a moment later. The joining node tries the next manager.
     RootChanges,
-    /// A manager of an older version does not know all calls of this version's commands.
-    IsOlder,
 }
 
 /// Who reports a refusal.
@@ -69,7 +67,6 @@ impl Kind {
                 ("CT-1116", Handshake),
             ],
             Kind::IsUnknown => &[("CT-2204", AboutNode)],
-            Kind::IsOlder => &[("CT-2213: no such call", AboutNode)],
             Kind::RootChanges => &[("access_denied", Handshake)],
         }
     }

@@ -1,7 +1,7 @@
 //! The configuration of a running agent changes, including its certificate and roots.
 
 use certus_forge::Ca;
-use certus_node::{MaterialSpec, NodeBuilder, NodeConfig, Reloaded, Settings, admin};
+use certus_node::{MaterialSpec, NodeBuilder, Reloaded, Settings, admin};
 use certus_tls::Action;
 use serde_json::Value;
 
@@ -10,9 +10,15 @@ use super::*;
 use crate::support::world::{echo, is_reset};
 
 /// What an agent with one listener is told.
-fn told(material: &MaterialSpec, spec: &ListenerSpec) -> NodeConfig {
+fn told(material: &MaterialSpec, spec: &ListenerSpec) -> Settings {
     let (material, listeners) = (material.clone(), vec![spec.clone()]);
-    NodeConfig { material, listeners, ..NodeConfig::default() }
+    settings(material, listeners, Vec::new())
+}
+
+fn settings(material: MaterialSpec, listeners: Vec<ListenerSpec>, peers: Vec<PeerSpec>) -> Settings {
+    let mut settings = Settings::default();
+    (settings.material, settings.listeners, settings.peers) = (material, listeners, peers);
+    settings
 }
 
 /// A caller with a certificate of `ca`, who takes the servers of all of `trusted`.
@@ -45,13 +51,9 @@ async fn other_roots_and_another_certificate_are_taken_over_by_the_rules() {
             let mut live = carried(port).await;
 
             // The same is nothing.
-            assert_eq!(
-                one.node.reconfigure(told(&first, &spec)).await.unwrap(),
-                Reloaded::default(),
-                "{what}"
-            );
+            assert_eq!(one.node.apply(told(&first, &spec)).await.unwrap(), Reloaded::default(), "{what}");
             let next = material(d.path(), &new, &server());
-            let done = one.node.reconfigure(told(&next, &spec)).await.unwrap();
+            let done = one.node.apply(told(&next, &spec)).await.unwrap();
             assert!(done.own && done.changed == 0, "{what}: {done:?}");
             assert_eq!(done.cut > 0, action == Action::Cut, "{what}: {done:?}");
             match action {
@@ -82,7 +84,7 @@ async fn another_certificate_ends_connections_where_the_rule_for_rotations_says_
         (peer.tls, peer.id) = (strict(), PeerId::ByName);
         let two = caller(&ca, &[&ca], b.path()).await;
         let mut live = carried(two.dials(peer).await).await;
-        let done = one.node.reconfigure(told(&material(c.path(), &ca, &server()), &spec)).await.unwrap();
+        let done = one.node.apply(told(&material(c.path(), &ca, &server()), &spec)).await.unwrap();
         assert_eq!((done.own, done.cut), (true, usize::from(action == Action::Cut)), "{action:?}");
         if action == Action::Keep {
             ping(&mut live).await.unwrap();
@@ -110,7 +112,7 @@ async fn a_wrong_certificate_changes_nothing_and_roots_that_move_disturb_nobody(
     std::fs::write(c.path().join("tls.key"), "nothing").unwrap();
     let mut other = spec.clone();
     other.allow = allow(&["dns:nobody.mesh"]);
-    let error = one.node.reconfigure(told(&next, &other)).await.unwrap_err();
+    let error = one.node.apply(told(&next, &other)).await.unwrap_err();
     assert!(error.to_string().contains("tls"), "{error}");
     ping(&mut live).await.unwrap();
     ping(&mut carried(port).await).await.unwrap();
@@ -118,13 +120,13 @@ async fn a_wrong_certificate_changes_nothing_and_roots_that_move_disturb_nobody(
     // The node trusts the new root only, its listener goes on with the old one, by a name of its own.
     next = material(c.path(), &new, &server());
     spec.tls.material.ca = first.ca.clone();
-    let done = one.node.reconfigure(told(&next, &spec)).await.unwrap();
+    let done = one.node.apply(told(&next, &spec)).await.unwrap();
     assert_eq!((done.own, done.changed, done.cut), (true, 1, 0));
     ping(&mut live).await.unwrap();
     ping(&mut carried(port).await).await.unwrap();
     // And back: the other way round.
     spec.tls.material.ca = None;
-    let done = one.node.reconfigure(told(&first, &spec)).await.unwrap();
+    let done = one.node.apply(told(&first, &spec)).await.unwrap();
     assert_eq!((done.own, done.changed, done.cut), (true, 1, 0));
     ping(&mut live).await.unwrap();
 }
@@ -160,9 +162,9 @@ async fn a_candidate_tells_whom_it_would_refuse_and_cuts_nobody() {
             ("none", vec![], Some(error_code::CONFIGURATION)),
         ];
         let known = candidates.clone();
-        one.node.reads_by(Box::new(move |text, _| {
+        *one.parser.lock() = Some(Box::new(move |text| {
             let (_, listeners, _) = known.iter().find(|(name, ..)| *name == text).unwrap().clone();
-            Ok(NodeConfig { material: own.clone(), listeners, ..NodeConfig::default() })
+            settings(own.clone(), listeners, Vec::new())
         }));
         for (name, _, expected) in candidates {
             let shadow = shadow(&one, name).await;
@@ -182,10 +184,10 @@ async fn a_candidate_tells_whom_it_would_refuse_and_cuts_nobody() {
         // The end that dialled asks about its peers.
         let file = |name| Some(certus_node::Pem::File(b.path().join(name)));
         let material = MaterialSpec { cert: file("tls.crt"), key: file("tls.key"), ca: file("ca.crt") };
-        two.node.reads_by(Box::new(move |text, _| {
+        *two.parser.lock() = Some(Box::new(move |text| {
             let mut peer = peer.clone();
             peer.server_name = Some(text.parse().unwrap());
-            Ok(NodeConfig { material: material.clone(), peers: vec![peer], ..NodeConfig::default() })
+            settings(material.clone(), Vec::new(), vec![peer])
         }));
         assert_eq!(shadow(&two, "db.mesh").await["refused"], Value::Array(vec![]), "{what}");
         let refused = shadow(&two, "cache.mesh").await;

@@ -113,9 +113,14 @@ async fn an_agents_own_certificate_is_held_to_its_key_types() {
         spec.tls = strict();
         spec
     };
-    let mut told = AgentOptions::new(other.path());
+    let mut told = Settings::default();
     (told.material, told.listeners) = (own.clone(), vec![spec()]);
-    let refused = Node::start_agent(told.clone()).await.err().expect("an RSA certificate in a mesh");
+    let refused = NodeBuilder::agent(other.path())
+        .settings(told.clone())
+        .start()
+        .await
+        .err()
+        .expect("an RSA certificate in a mesh");
     let why = certus_pki::Explain::explain(&refused);
     assert_eq!((why.code, why.message.as_str()), (error_code::KEY_NOT_ACCEPTED, OURS));
     // It is shown to nobody: a listener behind a proxy, or one that takes such keys.
@@ -124,7 +129,7 @@ async fn an_agents_own_certificate_is_held_to_its_key_types() {
     let mut wide = spec();
     wide.tls.keys = KeyPolicy::any();
     told.listeners = vec![clear, wide];
-    let agent = Node::start_agent(told).await.unwrap();
+    let agent = NodeBuilder::agent(other.path()).settings(told).start().await.unwrap();
     let refused = agent.reload(vec![spec()], vec![]).await.expect_err("the node's own, on a strict listener");
     assert_eq!(certus_pki::Explain::explain(&refused).code, error_code::KEY_NOT_ACCEPTED);
     let mut with_own = spec();

@@ -1,10 +1,9 @@
 //! Certificates of workloads and programs that only a worker's receipt knows after a restore.
 
-use certus_pki::{CertId, Feature};
+use certus_pki::CertId;
 
 use super::*;
 use crate::decide::tests::journal::{approve, give_back, run};
-use crate::decide::tests::rules::use_feature;
 use crate::read::journal;
 use crate::{BeginGeneration, CertOrigin, LifeCycleCommand, Receipt};
 
@@ -36,7 +35,6 @@ fn i10_a_receipt_outlasts_no_withdrawal_in_any_order() {
         "issue restore withdraw restore journal receipts",
     ] {
         let world = &mut with_worker().world;
-        Feature::KNOWN.iter().for_each(|feature| use_feature(world, *feature));
         allow(world, "db");
         let backup = world.store.clone();
         let own = crate::node(&world.store, &worker("db-1")).unwrap().unwrap().newest;
@@ -113,7 +111,6 @@ fn a_name_that_a_restore_has_taken_from_its_token_can_be_revoked() {
     let mut services = with_worker();
     let certs = ["db.internal", "a.apps.internal"].map(|name| services.issue(&program(&[name])).unwrap().1);
     let world = &mut services.world;
-    Feature::KNOWN.iter().for_each(|feature| use_feature(world, *feature));
     // The token as a backup has it, beside the worker as an approval records it.
     let id = crate::node(&world.store, &worker("db-1")).unwrap().unwrap().admitted_by.unwrap();
     let token = crate::TokenRecord {
@@ -139,7 +136,6 @@ fn a_name_that_a_restore_has_taken_from_its_token_can_be_revoked() {
 fn a_late_receipt_with_a_lost_name_is_revoked_only_if_that_name_was_removed() {
     for is_removed in [false, true] {
         let world = &mut with_worker().world;
-        Feature::KNOWN.iter().for_each(|feature| use_feature(world, *feature));
         let cert = CertId {
             serial: world.serial(),
             ..crate::node(&world.store, &worker("db-1")).unwrap().unwrap().newest

@@ -36,20 +36,15 @@ fn finishing_waits_for_what_programs_may_serve() {
     let [replaced, newest] = [(); 2].map(|()| services.issue(&program(&["db.internal"])).unwrap().1.cert);
     let world = &mut services.world;
     rotate(world, true);
-    let away = Usage { is_recorded: true, ..Usage::default() };
+    let away = Usage::default();
     let reports = |certs| Usage { reported: [(worker("db-1"), certs)].into(), ..away.clone() };
     let waits = |world: &World, usage: &Usage| -> BTreeSet<_> {
         finish_waits_for(&world.store, usage, world.now).unwrap().iter().map(Holder::cert).collect()
     };
-    let stale = reports(Some([replaced].into()));
-    let done = reports(Some([].into()));
+    let stale = reports([replaced].into());
+    let done = reports([].into());
     assert_eq!(waits(world, &stale), [replaced].into());
     assert_eq!(waits(world, &done), [].into());
-    assert_eq!(waits(world, &reports(None)), [replaced, newest].into(), "an older worker may still reload");
-    world.wait(Lifetime::from_secs(75));
-    assert_eq!(waits(world, &reports(None)), [newest].into());
-    let failing = Usage { older_failing: [worker("db-1")].into(), ..reports(None) };
-    assert_eq!(waits(world, &failing), [replaced, newest].into());
 
     let without_root = Usage { without_root: [worker("db-1")].into(), ..done.clone() };
     for usage in [stale.clone(), without_root, done] {

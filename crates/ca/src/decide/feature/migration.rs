@@ -1,0 +1,119 @@
+//! Writes the rows that a feature keeps from now on, for what earlier versions have recorded without them.
+
+use std::collections::BTreeMap;
+
+use certus_pki::{Certificate, Feature};
+
+use crate::decide::withdrawal_rows::{put_block, put_suspension};
+use crate::decide::{ChangeSet, block, incident, withdraw};
+use crate::limits::LISTED_AFTER_EXPIRY;
+use crate::plan::Abort;
+use crate::read::{self, AnyToken, series_key};
+use crate::record::{JournalHead, LifeCycleState, ServiceCert, Suspension};
+use crate::store::Table;
+use crate::tables::{META_JOURNAL_HEAD, META_LIFE_CYCLE, key};
+
+/// Runs once, when `feature` comes into use.
+pub(super) fn migrate(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<(), Abort> {
+    match Feature::KNOWN.iter().find(|known| known.name() == feature) {
+        Some(Feature::LifeCycle) => begin_life_cycle(change_set)?,
+        Some(Feature::Withdrawals) => {
+            read::implied_blocks(change_set.view, change_set.at)?
+                .iter()
+                .for_each(|one| put_block(change_set, one));
+            begin_incidents(change_set)?;
+        }
+        Some(Feature::Journal) => {
+            let head = JournalHead { bytes: 0, complete_from: change_set.cluster.epoch, revocations: 0 };
+            change_set.put(Table::Meta, META_JOURNAL_HEAD.to_vec(), &head);
+        }
+        Some(Feature::StrictBlocks) => {
+            for (node, thief) in read::replaced_after_theft(change_set.view)? {
+                block::hand_over::take_id(change_set, &node, &thief);
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Writes the indexes of revocations, open tokens, series and issuers.
+fn begin_life_cycle(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    let revocations = read::revocations_from(
+        change_set.view,
+        &change_set.cluster,
+        change_set.cluster.last_at.minus(LISTED_AFTER_EXPIRY),
+    )?;
+    let longest_lifetime = change_set.cluster.longest_lifetime();
+    let state =
+        LifeCycleState { operator_lifetime: None, key_type: None, longest_lifetime, salts: Vec::new() };
+    change_set.put(Table::Meta, META_LIFE_CYCLE.to_vec(), &state);
+    change_set.cluster.life_cycle = Some(state);
+    for revocation in revocations {
+        change_set.put(Table::Meta, key::revocation(revocation.not_after, &revocation.cert), &revocation);
+    }
+    for token in read::open_tokens(change_set.view, change_set.at)? {
+        match token {
+            _ if token.withdrawn_since(change_set.view)?.is_some() => withdraw::token(change_set, token),
+            AnyToken::Node(token) => change_set.index_token(token.expires_at, &token.token, true),
+            AnyToken::Service(token) => change_set.index_token(token.expires_at, &token.token, true),
+        }
+    }
+    begin_series(change_set)?;
+    let Some(rotation) = read::root_rotation(change_set.view)? else { return Ok(()) };
+    let before = rotation.before.into_iter().flat_map(|before| before.intermediates);
+    for issuer in rotation.trusted.intermediates.into_iter().chain(before).filter(|ca| ca.path_len == Some(0))
+    {
+        withdraw::remember_issuer_cert(change_set, &issuer);
+    }
+    Ok(())
+}
+
+/// Sorts the valid certificates of earlier versions into series. Those versions grouped them by the first name alone.
+fn begin_series(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    let mut series: BTreeMap<Vec<u8>, Vec<ServiceCert>> = BTreeMap::new();
+    for cert in read::live_service_certs(change_set.view, change_set.at)? {
+        if let Ok(certificate) = Certificate::from_der(&cert.der) {
+            series
+                .entry(series_key(&cert.holder, &cert.names, certificate.public_key.key_type()))
+                .or_default()
+                .push(cert);
+        }
+    }
+    for (row, mut certs) in series {
+        // Of two certificates from the same second, the one that is not replaced is the later one.
+        certs.sort_by_key(|cert| (cert.issued_at, cert.replaced_by.is_none()));
+        let Some(last) = certs.pop() else { continue };
+        change_set.put(Table::Meta, row, &last.cert);
+        for cert in certs.into_iter().filter(|cert| cert.replaced_by.is_none()) {
+            change_set.put(
+                Table::Meta,
+                key::service_cert(&cert.cert),
+                &ServiceCert { replaced_by: Some(last.cert), ..cert },
+            );
+        }
+        let successor =
+            last.replaced_by.map(|id| read::service_cert(change_set.view, &id)).transpose()?.flatten();
+        let type_of = |cert: &ServiceCert| {
+            Certificate::from_der(&cert.der).ok().map(|parsed| parsed.public_key.key_type())
+        };
+        if successor.is_some_and(|successor| type_of(&successor) != type_of(&last)) {
+            change_set.put(
+                Table::Meta,
+                key::service_cert(&last.cert),
+                &ServiceCert { replaced_by: None, ..last },
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Writes the incidents of earlier versions.
+fn begin_incidents(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    let (incidents, suspensions) = read::implied_incidents(change_set.view)?;
+    incidents.iter().for_each(|incident| incident::put(change_set, incident));
+    for (credential, incident) in suspensions {
+        put_suspension(change_set, credential, Suspension { incident, confirmed: None });
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! Enables the feature `safe-defaults` when a request needs it. While a manager of 0.1.0 remains, the request goes on without it.
+
+use certus_ca::{Amendment, Command};
+use certus_pki::{Feature, SpiffeId};
+use tonic::Status;
+
+use super::Cluster;
+use crate::api::refuse;
+use crate::state::features::{commands_to_use, require_support, try_features};
+
+impl Cluster {
+    /// Returns the command for `amendment`. Without the feature, the command has the whole record.
+    pub(super) async fn amending(&self, amendment: Amendment, by: &SpiffeId) -> Result<Command, Status> {
+        match try_features(&self.context.managers, Feature::SafeDefaults)
+            .await
+            .map_err(|error| refuse(&error))?
+        {
+            true => Ok(Command::Amend { amendment, by: by.clone() }),
+            false => self.resolved(&amendment, by),
+        }
+    }
+
+    /// Returns the command that `amendment` stands for now.
+    pub(super) fn resolved(&self, amendment: &Amendment, by: &SpiffeId) -> Result<Command, Status> {
+        self.context.state.read(|view| amendment.resolve(view, by)).map_err(|error| refuse(&error))
+    }
+
+    /// Enables the feature if it changes the effects of `commands`; otherwise an upgrade can still be undone. Without it,
+    /// the effects name what stays open. A dry run changes nothing, and gets the commands that would enable it.
+    pub(super) async fn use_safe_defaults(
+        &self,
+        commands: &[Command],
+        is_dry_run: bool,
+    ) -> Result<Vec<Command>, Status> {
+        let (managers, state) = (&self.context.managers, &self.context.state);
+        let adoption = state.read(|view| commands_to_use(view, Feature::SafeDefaults, &managers.own));
+        let adoption = adoption.map_err(|error| refuse(&error))?;
+        if adoption.is_empty() {
+            return Ok(adoption);
+        }
+        match (state.preview(commands).await, state.preview(&[&adoption[..], commands].concat()).await) {
+            (Ok(_), Err(refused)) => return Err(refuse(&refused)),
+            (without, Ok(with)) if without.as_ref().ok() != Some(&with) => {}
+            _ => return Ok(Vec::new()),
+        }
+        if is_dry_run {
+            let is_supported = require_support(managers, Feature::SafeDefaults).await.is_ok();
+            return Ok(if is_supported { adoption } else { Vec::new() });
+        }
+        try_features(managers, Feature::SafeDefaults).await.map_err(|error| refuse(&error))?;
+        Ok(Vec::new())
+    }
+}

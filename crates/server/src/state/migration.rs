@@ -1,0 +1,116 @@
+//! Migrates data that lack a feature of the baseline. A manager decides nothing else before that, so the rules of
+//! earlier versions run only when their log entries are replayed.
+//!
+//! Each step is a [`Command::UseFeature`], so an interrupted migration continues at the next start.
+
+use std::time::Duration;
+
+use certus_ca::Command;
+use certus_ca::store::{StoreError, View};
+use certus_pki::{Explain, Feature, SpiffeId, error_code};
+use tracing::{info, warn};
+
+use super::features::{commands_to_use, use_features};
+use super::group::Managers;
+use super::replicated_state::{ReplicatedState, StateError};
+
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// Migrates once every manager on record answers with the baseline. An older one would record each step without taking it.
+pub(crate) async fn migrate(managers: &Managers) -> Result<(), StateError> {
+    if managers.state.is_migrated() {
+        return Ok(());
+    }
+    let Err(failed) = use_features(managers, Feature::LAST_OF_BASELINE).await else {
+        info!("the cluster's data from before 0.1.0 are migrated: only a backup leads back");
+        return Ok(());
+    };
+    let mut why = failed.explain();
+    if why.code == error_code::VERSIONS_DIFFER {
+        "this manager issues nothing until it has migrated the cluster's data, which needs every manager"
+            .clone_into(&mut why.message);
+        why = why.hint(
+            "upgrade and start every manager. Remove one that will not return: certus manager remove ID. \
+             If a majority will not return: certus cluster recover",
+        );
+    }
+    managers.state.set_migration_obstacle(why.clone());
+    Err(StateError::Explained(why))
+}
+
+/// Repeats [`migrate`] until the data are migrated, by this manager or another.
+pub(crate) async fn run(managers: &Managers) {
+    let mut logged = None;
+    while !managers.state.is_migrated() {
+        if let Err(why) = migrate(managers).await.map_err(|failed| failed.explain()) {
+            let labels = Vec::from_iter(why.facts.iter().map(|(label, _)| label.clone()));
+            if logged.replace(labels.clone()) != Some(labels) {
+                warn!(explanation = %why, hint = why.hint, "the migration waits");
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+}
+
+/// Returns the steps that are left: for a preview, or if `by` is the only manager that remains.
+pub(crate) fn steps(view: &dyn View, by: &SpiffeId) -> Result<Vec<Command>, StoreError> {
+    commands_to_use(view, Feature::LAST_OF_BASELINE, by)
+}
+
+/// Migrates without a poll: `by` is the only manager that remains.
+pub(crate) async fn migrate_alone(state: &ReplicatedState, by: &SpiffeId) -> Result<(), StateError> {
+    for step in state.read(|view| steps(view, by))? {
+        state.propose(&step).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use certus_ca::store::{Store, Table};
+    use certus_raft::storage::{Durability, Storage, StorageError};
+    use certus_runtime::clock::system_clock;
+
+    use super::*;
+    use crate::issuing::init::{InitOptions, init_cluster};
+    use crate::keys::ManagerDir;
+    use crate::state::features::adopt_features;
+    use crate::{Manager, ManagerOptions};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_start_finishes_an_interrupted_migration_and_later_features_wait() {
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = dir.path().join("m1");
+        let id = |id: &str| id.parse().unwrap();
+        let listen = test_requirements::free_address();
+        let options = InitOptions::new("prod".parse().unwrap(), data_dir.clone(), listen, id("m1"), id("op"));
+        init_cluster(&options, system_clock()).await.ok().unwrap();
+        // As 28845a9 leaves it.
+        let storage = Storage::open_existing(&ManagerDir::of(&data_dir).store()).unwrap();
+        let forgotten = storage.write_state(|pending| {
+            pending.delete(Table::Meta, b"features").unwrap();
+            pending.delete(Table::Meta, b"life cycle").unwrap();
+            Ok::<_, StorageError>(((), Durability::Immediate))
+        });
+        forgotten.unwrap();
+        storage.close();
+        let (state, by, lock) =
+            crate::managers::recover::open_only_voter(&data_dir, system_clock()).await.unwrap();
+        for step in &state.read(|view| steps(view, &by)).unwrap()[..18] {
+            state.propose(step).await.unwrap();
+        }
+        let backup = certus_ca::LifeCycleCommand::RecordBackup { by };
+        assert!(state.propose(&backup.into()).await.is_err(), "nothing is decided by the former rules");
+        state.replica.shutdown().await.unwrap();
+        drop((state, lock));
+
+        let manager = Manager::start(ManagerOptions::new(data_dir)).await.ok().unwrap();
+        let managers = &manager.context().managers;
+        let is_used = |feature| managers.state.uses(feature).unwrap();
+        assert!(Feature::KNOWN[1..27].iter().copied().all(is_used));
+        assert!(!is_used(Feature::SafeDefaults), "the way back to 0.1.0 is open");
+        adopt_features(managers, Duration::from_millis(1)).await;
+        assert!(is_used(Feature::SafeDefaults));
+        manager.shutdown().await.unwrap();
+    }
+}
