@@ -52,7 +52,11 @@ impl Admission {
 
     /// Returns the rules on record, then those in this manager's options.
     pub(crate) fn candidates(&self) -> Result<Vec<Candidate>, StateError> {
-        let records = self.state.read(|view| certus_ca::admission_rules(view))?;
+        Ok(self.candidates_of(self.state.read(|view| certus_ca::admission_rules(view))?))
+    }
+
+    /// Like [`candidates`](Self::candidates), for `records` that the caller has read together with other rows.
+    pub(crate) fn candidates_of(&self, records: Vec<certus_ca::RuleRecord>) -> Vec<Candidate> {
         let recorded = records.into_iter().map(|record| Candidate {
             rule: record.rule,
             version: Some(record.version),
@@ -70,7 +74,7 @@ impl Admission {
         if fixed_keys.len() > all.len() {
             fixed_keys.clear();
         }
-        Ok(all)
+        all
     }
 
     /// Returns the fixed keys of a rule, and parses each text once.

@@ -81,7 +81,6 @@ impl Cluster {
         let context = &self.context;
         let now = context.state.now();
         let connected = context.view.connected_everywhere().await;
-        let candidates = context.admission.candidates().map_err(|error| refuse(&error))?;
         let read = context.state.scan(|view| {
             let mut admitted = Vec::new();
             for (node, admission) in certus_ca::admitted(view)? {
@@ -94,7 +93,7 @@ impl Cluster {
             Ok((certus_ca::cluster(view)?, certus_ca::admission_rules(view)?, admitted, user_names))
         });
         let (cluster, records, admitted, (sources, required)) = read.map_err(|error| refuse(&error))?;
-        let listed = candidates.into_iter().map(|candidate| {
+        let listed = context.admission.candidates_of(records.clone()).into_iter().map(|candidate| {
             let rule = candidate.rule;
             let record = records.iter().find(|record| Some(record.version) == candidate.version);
             let account: Vec<String> = rule.claims.iter().map(Condition::expected).collect();
