@@ -1,15 +1,16 @@
 # Builds or fetches the programs that only the long runs need. .ci/nightly reads this file, and sets `logs` and `skipped`.
 # shellcheck shell=bash disable=SC2154
 
-# Builds the version of a commit once, and names its binary for the tests. The versions share their dependencies.
+require_commit() {
+    git cat-file -e "$1^{commit}" || { echo "skipped: this checkout has no commit $1 (git fetch --unshallow)" && exit "$skipped"; }
+}
+
+# Builds the version of a commit once, and names its binary for the tests.
 build_released() {
     local commit=$1 work=$PWD/target/released
     export CERTUS_OTHER_VERSION=$work/certus-$commit
     [ ! -x "$CERTUS_OTHER_VERSION" ] || return 0
-    if ! git cat-file -e "$commit^{commit}"; then
-        echo "skipped: this checkout has no commit $commit (git fetch --unshallow)"
-        return "$skipped"
-    fi
+    require_commit "$commit"
     rm -rf "$work/source"
     mkdir -p "$work/source"
     # With the dates of the commit, Cargo would take the files for those that it has built.
