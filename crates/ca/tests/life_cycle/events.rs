@@ -268,7 +268,7 @@ impl World {
         self.settle()?;
         self.sign_if_awaited()?;
         let waited_for = self.model.waited_for();
-        let named = certus_ca::finish_waits_for(&self.store, &Default::default(), self.now()).unwrap();
+        let named = certus_ca::finish_waits_for(&self.store, &self.usage(), self.now()).unwrap();
         let mut named: Vec<Name> = named.iter().map(|holder| own_name(&holder.name())).collect();
         named.sort();
         ensure!(named == waited_for, "the rotation waits for {named:?}, and not for {waited_for:?}");

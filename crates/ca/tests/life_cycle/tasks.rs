@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use certus_ca::store::MemStore;
-use certus_ca::{Command, Deltas, Holder, Presence};
+use certus_ca::{Command, Deltas, Holder, Presence, Usage};
 use certus_pki::{Bundle, Change, Crl, Directive, Lifetime};
 
 use crate::matrix::Kind;
@@ -150,16 +150,31 @@ impl World {
         Ok(())
     }
 
-    /// The leader proposes its steps until none is left. If it is interrupted, the result must be the same.
-    fn lead(&mut self) -> Checked {
+    fn connected(&self) -> BTreeSet<Name> {
         let is_connected = |name: &&Name| {
             matches!(self.parties[*name].slot.kind.plain(), Kind::Worker | Kind::Pod | Kind::Manager)
                 && self.is_present(name)
                 && self.model.recorded(name).is_some()
         };
-        let connected: BTreeSet<Name> = self.parties.keys().filter(is_connected).cloned().collect();
+        self.parties.keys().filter(is_connected).cloned().collect()
+    }
+
+    /// What the connected workers report: their programs and workloads use each new certificate at once.
+    pub(crate) fn usage(&self) -> Usage {
+        let in_use = |worker: &Name| {
+            let dependents = self.parties.iter().filter(|(_, party)| party.parent.as_ref() == Some(worker));
+            dependents.map(|(name, _)| self.certs[self.model.holding[name]].id).collect()
+        };
+        let connected = self.connected();
+        let reported = connected.iter().map(|worker| (self.identity_of(worker), in_use(worker))).collect();
+        Usage { reported, without_root: BTreeSet::new() }
+    }
+
+    /// The leader proposes its steps until none is left. If it is interrupted, the result must be the same.
+    fn lead(&mut self) -> Checked {
+        let connected = self.connected();
         let presence = Presence {
-            usage: Default::default(),
+            usage: self.usage(),
             leader: self.keeper(),
             leads_since: self.leads_since,
             connected: connected.iter().map(|name| self.identity_of(name)).collect(),

@@ -22,7 +22,7 @@ use crate::names::name::{NameError, shown};
 ///
 /// assert_eq!("bücher.example".parse(), Ok(AltName::Dns("xn--bcher-kva.example".into())));
 /// assert_eq!("[2001:db8::7]".parse::<AltName>()?.to_string(), "ip:2001:db8::7");
-/// # Ok::<(), certus_pki::alt::BadAltName>(())
+/// # Ok::<(), certus_pki::alt_name::AltNameError>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AltName {

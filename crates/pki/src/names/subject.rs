@@ -28,7 +28,7 @@ pub(crate) use text::value_of;
 ///
 /// let name: Subject = "CN=Web 1,OU=Ops,OU=EU,O=Müller\\, GmbH,C=DE".parse()?;
 /// assert_eq!(name.to_string(), "CN=Web 1,OU=Ops,OU=EU,O=Müller\\, GmbH,C=DE");
-/// # Ok::<(), certus_pki::subject::BadSubject>(())
+/// # Ok::<(), certus_pki::subject::SubjectError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Subject {

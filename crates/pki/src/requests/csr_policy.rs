@@ -94,7 +94,7 @@ impl Csr {
     /// Makes a request for a certificate over `key` with these names. Returns DER.
     ///
     /// ```
-    /// use certus_pki::{Csr, KeyType, Names, PrivateKey, request::Request};
+    /// use certus_pki::{Csr, KeyType, Names, PrivateKey, Request};
     ///
     /// let key = PrivateKey::generate(KeyType::P256)?;
     /// let names = Names::new(["web.example.com".parse()?])?;

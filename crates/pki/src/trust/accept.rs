@@ -22,11 +22,11 @@ pub use key_policy::{KeyKindError, KeyPolicy};
 /// The policy that selects which verified peers are accepted.
 ///
 /// ```
-/// use certus_pki::accept::{Accept, Allow};
+/// use certus_pki::accept::{AcceptPolicy, Allow};
 ///
 /// let web: Allow = "spiffe://prod/worker/web-1".parse()?;
 /// let office: Allow = "ip:10.0.0.0/8".parse()?;
-/// let accept = Accept::new(Allow::All(vec![web, Allow::Not(Box::new(office))]));
+/// let accept = AcceptPolicy::new(Allow::All(vec![web, Allow::Not(Box::new(office))]));
 /// assert_eq!(accept.allow().to_string(), "spiffe://prod/worker/web-1 and not ip:10.0.0.0/8");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```

@@ -228,7 +228,7 @@ fn a_store_of_a_newer_version_is_refused_and_not_changed() {
     let places: Vec<usize> = whole
         .windows(13)
         .enumerate()
-        .filter(|(_, row)| &row[..5] == b"state" && row[5..] == 3_u64.to_le_bytes())
+        .filter(|(_, row)| &row[..5] == b"state" && row[5..] == 4_u64.to_le_bytes())
         .map(|(place, _)| place)
         .collect();
     assert!(!places.is_empty(), "the format's row was not found");
