@@ -273,15 +273,13 @@ impl CaDir {
             |list: &Crl| inventory.revocations_of(&key).iter().any(|one| list.entry(&one.serial).is_none());
         let problem = match &current {
             _ if !is_root_or_used || !inventory.is_trusted(&key) || ca.not_after < at => None,
-            None => {
-                Some("has no valid revocation list, so verifiers reject all certificates below it".to_owned())
-            }
-            Some(list) if lacks(list) => Some("has revoked certificates that are not on its list".to_owned()),
+            None => Some("has no valid CRL, so applications reject all certificates below it".to_owned()),
+            Some(list) if lacks(list) => Some("has revoked certificates that are not on its CRL".to_owned()),
             Some(list) => {
                 let end = list
                     .next_update
                     .filter(|end| *end < until.min(ca.not_after) && overdue_at(list.this_update, *end) <= at);
-                end.map(|end| format!("has a revocation list that expires {}", end.relative_to(at)))
+                end.map(|end| format!("has a CRL that expires {}", end.relative_to(at)))
             }
         };
         if let Some(problem) = problem {
@@ -290,8 +288,8 @@ impl CaDir {
             let path = in_shell(&path.to_string_lossy());
             let long = if has_leaves(inventory, &ca, at) && is_root { " --root-lifetime 365d" } else { "" };
             let hint = format!(
-                "its key is not at hand: run certus ca crl --ca {dir} --ca-key FILE{long}, with that key's passphrase; or \
-                 save its owner's list as {path}, for example by another import"
+                "its key is not available: run certus ca crl --ca {dir} --ca-key FILE{long}, with that key's passphrase; or \
+                 save a current CRL from the key's owner as {path}, for example by another import"
             );
             lists.gaps.push(ListGap { why: why.hint(hint), stops_all: is_root && current.is_none(), is_new });
         }
@@ -335,22 +333,21 @@ fn latest_issuer_expiry(inventory: &Inventory, ca: &Certificate, at: UnixTime) -
 }
 
 fn crl_sign_gap(ca: &Certificate, is_root: bool, is_old_root: bool) -> ListGap {
-    let why =
-        Diagnostic::new(error_code::LIST_MISSING, format!("{} may not sign revocation lists", ca.subject));
+    let why = Diagnostic::new(error_code::LIST_MISSING, format!("{} may not sign CRLs", ca.subject));
     let first = match (is_root, is_old_root) {
         (true, _) => "replace it with certus ca rotate, and ",
         (_, true) => "",
         _ => "replace it with certus ca add-issuer, and ",
     };
     let hint = format!(
-        "verifiers that read lists reject all its certificates: {first}renew them all before you deploy a list"
+        "applications that check CRLs reject all its certificates: {first}renew them all before you deploy a CRL"
     );
     let why = why.compared("key usage cRLSign", "key usage without it").hint(hint);
     ListGap { why, stops_all: is_root, is_new: false }
 }
 
 fn no_key_error(cas: &[String]) -> Diagnostic {
-    let why = Diagnostic::new(error_code::CA_KEY_ABSENT, "no key is here to sign a revocation list");
+    let why = Diagnostic::new(error_code::CA_KEY_ABSENT, "no key is available to sign a CRL");
     let why = why.fact("without a key", cas.join(", "));
-    why.hint("add --ca-key FILE. If another tool keeps the keys, use its lists: certus ca import stores them as *.crl")
+    why.hint("add --ca-key FILE. If another tool keeps the keys, use its CRLs: certus ca import stores them as *.crl")
 }

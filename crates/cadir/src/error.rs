@@ -173,7 +173,7 @@ impl Explain for CaDirError {
             CaDirError::NoCa { .. } => {
                 diagnostic(error_code::NO_CA_HERE).compared("ca.crt or ca-cert.pem", "neither").hint(
                     "--ca FILE selects the CA by its certificate, with any file name; certus ca init \
-                     creates a CA; certus ca import takes over that of another tool",
+                     creates a CA; certus ca import imports the CA of another tool",
                 )
             }
             CaDirError::Exists { .. } => diagnostic(error_code::ALREADY_EXISTS).hint("--force replaces it"),
@@ -185,7 +185,7 @@ impl Explain for CaDirError {
                 diagnostic(error_code::DIRECTORY_IN_USE).hint("try again when it has ended")
             }
             CaDirError::Damaged { .. } => diagnostic(error_code::LEDGER).hint(
-                "restore the file from a copy; or move it away, and let certus ca import read the certificates and lists",
+                "restore the file from a copy; or move it away, and let certus ca import read the certificates and CRLs",
             ),
             CaDirError::Newer { came, .. } => diagnostic(error_code::LEDGER).compared(
                 "format 1",
@@ -203,7 +203,7 @@ impl Explain for CaDirError {
                 let all = why.iter().fold(diagnostic(error_code::CA_KEY_ABSENT), |diagnostic, why| {
                     diagnostic.fact("not", why)
                 });
-                all.hint("certus ca add-issuer creates the next issuer; it needs the root's key")
+                all.hint("certus ca add-issuer creates the next intermediate CA; it needs the root's key")
             }
             CaDirError::Name { expected, came } => diagnostic(error_code::BAD_NAME).compared(expected, came),
             CaDirError::Unknown { .. } => diagnostic(error_code::UNKNOWN_CERTIFICATE)

@@ -59,7 +59,7 @@ pub enum RenewalError {
     Pkcs12,
     /// The certificate would keep a key for which another one was revoked as compromised.
     #[error(
-        "its key is compromised, as another revocation says: certus cert issue or certus cert sign certifies a new one"
+        "its key is compromised, according to the revocation of another certificate: certus cert issue or certus cert sign certifies a new key"
     )]
     KeyCompromised,
     /// The holder of an imported certificate got a later one, which was revoked.
@@ -90,10 +90,10 @@ pub enum RenewalError {
     #[error("its file is missing: without --keep-key it gets a new key")]
     KeyUnknown,
     /// The certificate's file is missing, and the ledger has names of kinds that are not issued here.
-    #[error("its file is missing, and it has names of kinds that are not issued here: restore the file")]
+    #[error("its file is missing, and it has SANs of types that Certus does not issue: restore the file")]
     OtherNames,
     /// The certificate has the most names that a certificate may have.
-    #[error("a certificate has 100 names at most")]
+    #[error("a certificate has 100 SANs at most")]
     TooManyNames,
 }
 
@@ -122,7 +122,7 @@ impl CaDir {
         }
         let (key_file, same_key) = match &current {
             Some(current) if new.key_type.is_none() && !can_generate(current.public_key.key_type()) => {
-                (None, Some("no key of its size is made here; --key-type chooses another"))
+                (None, Some("Certus generates no keys of its size; --key-type chooses another"))
             }
             Some(current) => own_key(&cert, current),
             None if new.keep_key => return Err(RenewalError::KeyUnknown),
@@ -250,7 +250,7 @@ fn own_key(cert: &Path, current: &Certificate) -> (Option<String>, Option<&'stat
         if pem::decode(&text).is_ok_and(|blocks| blocks.iter().all(is_part)) {
             return (Some(key.to_string_lossy().into_owned()), None);
         }
-        why = "the file of its key has more than the key";
+        why = "its key file contains more than the key";
     }
     (None, Some(why))
 }

@@ -14,7 +14,7 @@ use crate::error::CaDirError;
 
 /// The command that replaces an intermediate CA.
 const NEXT_ISSUER: &str =
-    "certus ca add-issuer creates the next issuer; below the root of another CA: certus ca request";
+    "certus ca add-issuer creates the next intermediate CA; below an external root CA, use certus ca request";
 
 /// A CA and those above it, as far as they are known.
 pub struct SigningPath {

@@ -114,7 +114,7 @@ impl CaDir {
         }
         let file = in_shell(&file.to_string_lossy());
         let hint =
-            format!("certus ca import DIR --crl {file} --output-dir NEW takes them over; then use --ca NEW");
+            format!("certus ca import DIR --crl {file} --output-dir NEW imports them; then use --ca NEW");
         Err(self.unrecorded_error("has").fact("file", file).hint(hint).into())
     }
 
@@ -219,7 +219,7 @@ impl CaDir {
         let message = format!("this CA {verb} revoked certificates that its ledger does not know");
         let source = in_shell(&home_of(self.path()).to_string_lossy());
         Diagnostic::new(error_code::UNRECORDED_REVOCATIONS, message)
-            .hint(format!("certus ca import {source} --output-dir DIR takes them over; then use --ca DIR"))
+            .hint(format!("certus ca import {source} --output-dir DIR imports them; then use --ca DIR"))
     }
 
     fn is_own_list(&self, inventory: &Inventory, file: &Path) -> bool {

@@ -102,7 +102,7 @@ Other names:
                           certus ca add-issuer, cert issue --role …, cert sign, cert revoke, cert check
 
 Exit codes: 0 done, 1 failed, 2 wrong command or configuration, 3 a check found problems,
-4 a service stopped and needs an operator.
+4 a node stopped and needs an operator.
 Results go to standard output, messages and errors to standard error.";
 
 /// The options of every command.
@@ -111,7 +111,7 @@ pub(crate) struct GlobalOptions {
     /// Print results and errors as JSON
     #[arg(long, global = true, help_heading = "Global options")]
     pub(crate) json: bool,
-    /// Addresses of managers, HOST:PORT [env: CERTUS_MANAGER; default: those used last]
+    /// Addresses of managers, HOST:PORT [env: CERTUS_MANAGER; default: the last ones used]
     #[arg(
         long,
         global = true,
@@ -132,7 +132,7 @@ pub(crate) struct GlobalOptions {
         help_heading = "Global options"
     )]
     pub(crate) home: Option<PathBuf>,
-    /// Format of log lines; for more of them, set CERTUS_LOG=debug
+    /// Format of log lines; for more detail, set CERTUS_LOG=debug
     #[arg(long, global = true, value_name = "FORM", default_value = "text", help_heading = "Global options")]
     pub(crate) log: LogForm,
 }
@@ -147,7 +147,7 @@ pub(crate) enum LogForm {
 /// The commands and groups of commands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Create and manage a CA in files, without a server
+    /// Create and manage a file-based CA, without a server
     #[command(subcommand, arg_required_else_help = true)]
     Ca(CaCommand),
     /// Create and manage a cluster: its status, root, backups and audit log
@@ -165,20 +165,20 @@ pub(crate) enum Command {
     /// Run an agent; `certus init` writes its configuration
     #[command(subcommand, arg_required_else_help = true)]
     Agent(AgentCommand),
-    /// Get an identity for a cluster on this machine: by approval, token or single sign-on
+    /// Get an operator's identity for a cluster: by approval, join token or single sign-on
     Login(Login),
-    /// List who waits for approval, and approve or refuse them
+    /// List pending requests to join or log in, and approve or refuse them
     Approve(Approve),
-    /// Create, list and revoke the tokens that let nodes join a cluster
+    /// Create, list and revoke join tokens, and EAB credentials for ACME clients
     #[command(subcommand, arg_required_else_help = true)]
     Token(TokenCommand),
     /// Allow, forbid and list the workloads that get SPIFFE certificates from workers
     #[command(subcommand, arg_required_else_help = true)]
     Workload(WorkloadCommand),
-    /// Admit pods, CI jobs, cloud machines and people by the tokens of their issuers, without a secret
+    /// Manage OIDC join rules: pods, CI jobs, cloud machines and people join with a JWT instead of a join token
     #[command(subcommand, arg_required_else_help = true)]
     Admit(AdmitCommand),
-    /// Keep machines and people out in any state; list and end blocks
+    /// Block machines and people from the cluster; list and remove blocks
     #[command(subcommand, arg_required_else_help = true)]
     Block(BlockCommand),
     /// Issue, renew, inspect, verify, check, rotate and revoke certificates
@@ -199,13 +199,13 @@ pub(crate) enum Command {
     /// Run managers in pods that find each other, and write ConfigMaps and Secrets
     #[command(subcommand, arg_required_else_help = true)]
     Kubernetes(KubernetesCommand),
-    /// Let the programs of this machine trust a root, such as browsers
+    /// Add a root to this machine's trust stores, for browsers and other applications
     #[command(subcommand, arg_required_else_help = true)]
     Trust(TrustCommand),
     /// Check and show the configuration of a node
     #[command(subcommand, arg_required_else_help = true)]
     Config(ConfigCommand),
-    /// Copy a worker's certificates to other programs, and make them reload
+    /// Copy a worker's certificates to applications, and reload them
     Deliver(Deliver),
     /// Write the configuration of an agent; on a terminal it asks what you need
     Init(Box<InitAgent>),

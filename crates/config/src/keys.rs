@@ -138,13 +138,13 @@ sections! {
         tls: Option<RawTls> = "", || section("tls");
         /// limits of all listeners and peers; their own keys replace these
         limits: Option<RawLimits> = "", || section("limits");
-        /// public names; an alarm is raised if others get a certificate for one
+        /// public domains to watch in Certificate Transparency logs; an unknown certificate for one raises an alarm
         watch_ct: Option<RawWatchCt> = "none", || section("watch_ct");
-        /// worker: a file with the revocation lists of the cluster, for programs such as nginx
+        /// worker: a file with the cluster's CRLs, for applications such as nginx
         publish: Option<RawPublish> = "none", || section("publish");
-        /// worker: programs that get a certificate by the SPIFFE Workload API or Envoy's SDS
+        /// worker: applications that get a certificate by the SPIFFE Workload API or Envoy's SDS
         workloads: Option<Vec<RawWorkload>> = "none", || list(&section("workload"));
-        /// worker: keys and certificates in files, for programs that do their own TLS
+        /// worker: keys and certificates in files, for applications that do their own TLS
         certificates: Option<Vec<RawCertificate>> = "none", || list(&section("certificate"));
         /// where the node accepts connections
         listeners: Option<Vec<Spanned<RawListener>>> = "none", || list(&section("listener"));
@@ -157,7 +157,7 @@ sections! {
         /// the agent's name in the certificate that it makes for itself, or `auto`; other agents know it by
         /// its key
         id: Option<Text> = "`auto`", text;
-        /// directory of the agent's key; replaces the file's `data_dir`
+        /// directory of the agent's key; replaces the top-level `data_dir`
         data_dir: Option<Text> = "`agent` in `CERTUS_HOME`", text;
     }
 
@@ -165,19 +165,19 @@ sections! {
     "watch_ct" RawWatchCt, shown as ShownWatchCt {
         /// registered domains, or names below them; names below these count too
         names: Option<Tree> = "required", || one_or_more(&text());
-        /// file or directory with certificates that other machines of yours got
+        /// file or directory with certificates of your other machines, which raise no alarm
         known: Option<Text> = "none", text;
-        /// URL of the service that searches the public logs, with the API of SSLMate's Cert Spotter
+        /// URL of a Certificate Transparency search API, compatible with that of SSLMate's Cert Spotter
         service: Option<Text> = code(certus_sources::ct_watch::CT_SERVICE), text;
-        /// file with the key of an account at the service, which allows more questions
+        /// file with an API key for that search, which raises its rate limit
         token_file: Option<Text> = "none", text;
-        /// file with the roots by which the service is verified
+        /// file with the roots that verify that API's server
         ca: Option<Text> = "the system's", text;
     }
 
     /// `publish`: what a worker keeps current for other programs on its machine.
     "publish" RawPublish, shown as ShownPublish {
-        /// file with the revocation lists of the cluster, as `certus cluster crl` prints them
+        /// file with the cluster's CRLs, as `certus cluster crl` prints them
         crl: Option<Text> = "required", text;
         /// command that runs after each change of the file, in a shell, for example `nginx -s reload`
         then: Option<Text> = "none", text;
@@ -187,9 +187,9 @@ sections! {
     "workload" RawWorkload, shown as ShownWorkload {
         /// the last part of its SPIFFE ID, `spiffe://CLUSTER/workload/ID`
         id: Text = "", text;
-        /// absolute path of its socket, in a directory of its own that only the worker and the workload may enter
+        /// absolute path of its socket, in a directory of its own that only the worker and the workload can access
         socket: Text = "", text;
-        /// lifetime of its certificates, from `1h` to `24h`; at most that of the worker's
+        /// lifetime of its certificates, from `1h` to `24h`; at most that of the worker's certificate
         lifetime: Option<Text> = code(defaults::WORKLOAD_LIFETIME), text;
         /// type of its keys: `p256`, `p384`, `ed25519`, `rsa2048`, `rsa3072` or `rsa4096`
         key_type: Option<Text> = "`p256`", || one_of(&super::choices::KEY_TYPES);
@@ -197,41 +197,41 @@ sections! {
 
     /// An item of `certificates`: the files of one program.
     "certificate" RawCertificate, shown as ShownCertificate {
-        /// DNS names and IP addresses, from those in the worker's own certificate; the first DNS name is the common name
+        /// DNS and IP SANs, chosen from those of the worker's own certificate; the first DNS name is the common name
         names: Option<Tree> = "required", || one_or_more(&text());
         /// directory for `tls.crt`, `tls.key`, `ca.crt` and `crl.pem`; also the entry's name in the status and the metrics
         dir: Text = "", text;
-        /// use of the certificate: `server`, `client`, `mutual` for both, or `short` for a short-lived one of a server
+        /// use of the certificate: `server`, `client`, `mutual` for both, or `short` for a short-lived server certificate
         profile: Option<Text> = "`server`", || one_of(&super::choices::PROGRAM_PROFILES);
         /// type of the key: `p256`, `p384`, `ed25519`, `rsa2048`, `rsa3072` or `rsa4096`
         key_type: Option<Text> = "`p256`", || one_of(&super::choices::KEY_TYPES);
-        /// lifetime of the certificate, at least `10s`; a longer one than the default is shortened
+        /// lifetime of the certificate, at least `10s`; at most the default
         lifetime: Option<Text> = "that of the worker's certificate", text;
         /// owner of the key and of the files of `also`, by name or number
-        owner: Option<Text> = "the user who delivers", number;
-        /// their group, by name or number
+        owner: Option<Text> = "the user who writes the files", number;
+        /// group of these files, by name or number
         group: Option<Text> = "that user's group", number;
-        /// their mode: `0400`, `0440`, `0600` or `0640`
+        /// mode of these files: `0400`, `0440`, `0600` or `0640`
         mode: Option<Text> = "`0600`; with `group`, `0640`, unless owner and group are `postgres`", number;
         /// further files: `pem` (`tls.pem`, chain and key), `pkcs12` (`tls.p12`), `truststore` (`truststore.p12`, the roots for Java)
         also: Option<Tree> = "none", || one_or_more(&one_of(&super::choices::PROGRAM_FORMATS));
         /// file with the password of `tls.p12` and `truststore.p12`
         password_file: Option<Text> = "none: the password is changeit", text;
-        /// whether `crl.pem` is written; with `false`, revocations do not make the program reload
+        /// whether `crl.pem` is written; with `false`, revocations do not make the application reload
         crl: Option<Text> = "`true`", flag;
-        /// whether `ca.crt` and `truststore.p12` include the root of the adopted CA
+        /// whether `ca.crt` and `truststore.p12` include the root of the imported CA
         adopted_ca: Option<Text> = "`false`", flag;
         /// command that runs after each change of the files, in a shell, for example `systemctl reload nginx`
         then: Option<Text> = "none", text;
         /// time after which that command is killed, at most `10m`
         then_timeout: Option<Text> = code(certus_node::programs::THEN_TIMEOUT), text;
-        /// where the program must serve the new certificate afterwards
+        /// where to check that the application serves the new certificate afterwards
         check: Option<RawCheck> = "none", || section("check");
     }
 
     /// `check` of an item of `certificates`.
     "check" RawCheck, shown as ShownCheck {
-        /// HOST:PORT of the program
+        /// HOST:PORT of the application
         address: Text = "", text;
         /// the protocol before TLS: `postgres`, `mysql`, `smtp`, `imap`, `pop3`, `ftp` or `ldap`
         starttls: Option<Text> = "none", || one_of(&super::choices::STARTTLS);
@@ -245,13 +245,13 @@ sections! {
         ca: Option<Text> = "worker: the cluster's; agent: none", text;
         /// the trusted roots as PEM text; replaces `ca`
         ca_pem: Option<Hidden> = "", text;
-        /// file with the revocation lists of the CAs in `ca` and of their issuers, PEM or DER; `off` for a listener or
-        /// peer that does not use the file's
+        /// file with the CRLs of the CAs in `ca` and of their intermediates, PEM or DER; `off` for a listener or
+        /// peer that does not use the top-level `crl`
         crl: Option<Text> = "none", text;
-        /// what happens to peers whose revocation list is past its next update: `refuse`, or `accept` by that list
+        /// what happens to peers whose CRL is past its next update: `refuse`, or `accept` to keep using that CRL
         crl_outdated: Option<Text> = "`refuse`", || one_of(&CRL_OUTDATED);
         /// file with the certificate, followed by its intermediates; needs `key`
-        cert: Option<Text> = "worker: the cluster's; agent: made at each start", text;
+        cert: Option<Text> = "worker: the cluster's; agent: generated at each start", text;
         /// the certificate as PEM text; replaces `cert`
         cert_pem: Option<Hidden> = "", text;
         /// file with the certificate's private key
@@ -265,19 +265,19 @@ sections! {
         /// whether the peer's certificate is verified
         strict: Option<Text> = "worker: `true`; agent: `false`", flag;
         /// whether callers must present a certificate; `permissive` accepts plaintext too, until
-        /// `mtls_until`; for listeners only; in the file's `tls` also `--enable-mtls[=VALUE]`
+        /// `mtls_until`; for listeners only; in the top-level `tls` also `--enable-mtls[=VALUE]`
         mtls: Option<Text> = "worker: `true`; agent: `false`", mtls;
         /// when plaintext ends; required with `mtls: permissive`
         mtls_until: Option<Text> = "", text;
         /// accepted keys, of the peer's certificate and of `cert`: `ecdsa`, `ed25519`, `rsa` (2048 bits or
         /// more), `rsa3072`, `rsa4096`
         key_types: Option<Tree> = "worker, `by-name`: all; agent: `ecdsa`, `ed25519`", key_types;
-        /// names that the peer's certificate must have, each of them: `.prod.internal`, `*.a.example`,
+        /// SANs that the peer's certificate must all have: `.prod.internal`, `*.a.example`,
         /// `10.0.0.0/8`, `spiffe://prod/worker/*`
         required_sans: Option<Tree> = "none", || one_or_more(&text());
         /// how long an expired certificate is still accepted, at most `7d`
         allow_expired: Option<Text> = "`off`", text;
-        /// TLS versions: `1.3`, or `1.2+` for programs that lack 1.3
+        /// TLS versions: `1.3`, or `1.2+` for applications that lack 1.3
         versions: Option<Text> = "`1.3`", versions;
         /// whether a `tcp` connection that ends without TLS's close_notify is an error: `required` or
         /// `optional`
@@ -296,9 +296,9 @@ sections! {
     "acme" RawAcme, shown as ShownAcme {
         /// URL of the CA's directory
         directory: Text = "", text;
-        /// the names of the certificate
+        /// the SANs of the certificate
         names: Option<Tree> = "required", || one_or_more(&text());
-        /// how the CA is shown that the names are ours: `tls-alpn-01` on the listener's own port, which must be 443 from
+        /// the ACME challenge: `tls-alpn-01` on the listener's own port, which must be 443 from
         /// outside; `http-01` at port 80; `dns-01` with `dns_hook` or `dns_server`
         challenge: Option<Text> = "`tls-alpn-01`; with `dns_hook` or `dns_server`, `dns-01`", || one_of(&ACME_CHALLENGES);
         /// with `http-01`: HOST:PORT to listen on while the CA validates; `0.0.0.0` and `[::]` both mean IPv4 and IPv6
@@ -309,21 +309,21 @@ sections! {
         /// how long that program may take
         dns_hook_timeout: Option<Text> = code(defaults::ACME_HOOK_TIMEOUT), text;
         /// with `dns-01`: HOST:PORT of the zone's primary name server, which gets signed updates (RFC 2136) and needs
-        /// `dns_key_file`; with `dns_hook`, of one that knows the zone's name servers
+        /// `dns_key_file`; with `dns_hook`, of a resolver that finds the zone's name servers
         dns_server: Option<Text> = "with `dns_hook`: the system's resolver", text;
         /// file with the key for these updates, as `tsig-keygen` writes it
         dns_key_file: Option<Text> = "", text;
-        /// name at which the records are set, if `_acme-challenge.NAME` is an alias of it
+        /// name at which the records are set, if `_acme-challenge.NAME` is a CNAME for it
         dns_alias: Option<Text> = "none", text;
-        /// file with the roots by which the CA's server is verified
+        /// file with the roots that verify the CA's server
         ca: Option<Text> = "the system's", text;
-        /// where the CA can reach you
+        /// contact address of the ACME account
         email: Option<Text> = "none", text;
-        /// id of the key that binds the account to one at the CA; needs `eab_key_file`
+        /// key id of the EAB credentials (external account binding); needs `eab_key_file`
         eab_id: Option<Text> = "none", text;
-        /// file with that key, as the CA shows it
+        /// file with the HMAC key of the EAB credentials, as the CA shows it
         eab_key_file: Option<Text> = "none", text;
-        /// a kind of certificate that the CA offers
+        /// an ACME profile that the CA offers
         profile: Option<Text> = "the CA's default", text;
         /// type of the certificate's key: `p256`, `p384`, `rsa2048`, `rsa3072` or `rsa4096`
         key_type: Option<Text> = "`p256`", || one_of(&super::choices::ACME_KEY_TYPES);
@@ -333,13 +333,13 @@ sections! {
     "vault" RawVault, shown as ShownVault {
         /// URL of the server, `https://HOST:PORT`; or of an agent on this machine, `http://127.0.0.1:PORT`
         address: Text = "", text;
-        /// file with the roots by which the server is verified
+        /// file with the roots that verify the server
         ca: Option<Text> = "the system's", text;
         /// namespace of all paths
         namespace: Option<Text> = "none", text;
         /// how to log in
         auth: Option<RawVaultAuth> = "required; with `http://` the agent's token", || section("vault_auth");
-        /// the PKI engine signs a certificate; its key is made here
+        /// the PKI engine signs a certificate; its key is generated on this node
         pki: Option<RawVaultPki> = "this or `kv`", || section("vault_pki");
         /// the KV engine holds certificate, key and roots
         kv: Option<RawVaultKv> = "this or `pki`", || section("vault_kv");
@@ -347,7 +347,7 @@ sections! {
 
     /// `auth` of `vault`: one of the first four keys. Files are read at each login.
     "vault_auth" RawVaultAuth, shown as ShownVaultAuth {
-        /// file with a token that something else provides; it is extended as long as the server allows
+        /// file with a Vault token that something else provides; the node renews it as long as the server allows
         token_file: Option<Text> = "", text;
         /// role and secret of AppRole
         approle: Option<RawAppRole> = "", || section("vault_approle");
@@ -355,9 +355,9 @@ sections! {
         kubernetes: Option<Text> = "", text;
         /// role for the JSON Web Token in `jwt_file`
         jwt: Option<Text> = "", text;
-        /// file with that token
+        /// file with that JWT
         jwt_file: Option<Text> = "with `kubernetes`, the service account's", text;
-        /// path at which the server has the method
+        /// mount path of the auth method
         mount: Option<Text> = "`approle`, `kubernetes` or `jwt`", text;
     }
 
@@ -373,9 +373,9 @@ sections! {
     "vault_pki" RawVaultPki, shown as ShownVaultPki {
         /// path of the engine
         mount: Option<Text> = "`pki`", text;
-        /// role that allows the names
+        /// role that allows the SANs
         role: Text = "", text;
-        /// the names of the certificate; `uri:spiffe://…` too
+        /// the SANs of the certificate; `uri:spiffe://…` too
         names: Option<Tree> = "required", || one_or_more(&text());
         /// lifetime; the role may shorten it
         ttl: Option<Text> = "the role's", text;
@@ -387,7 +387,7 @@ sections! {
     "vault_kv" RawVaultKv, shown as ShownVaultKv {
         /// path of the secret below `/v1/`; for version 2 of the engine `MOUNT/data/NAME`
         path: Text = "", text;
-        /// field with the certificate and its issuers
+        /// field with the certificate and its chain
         cert: Option<Text> = "`cert`", text;
         /// field with the key
         key: Option<Text> = "`key`", text;
@@ -411,38 +411,38 @@ sections! {
         bearer: Option<RawBearer> = "none", || section("bearer");
         /// no TLS here, because a proxy in front terminates it; not with `tls`, not with `quic`
         plaintext: Option<Text> = "`false`", flag;
-        /// TLS of this listener, on top of the file's
-        tls: Option<RawTls> = "the file's", || section("tls");
+        /// TLS settings of this listener, which override the top-level ones
+        tls: Option<RawTls> = "the top-level value", || section("tls");
         /// end-to-end sessions inside TLS: `auto` or `never`
         e2e: Option<Text> = "`auto`", || one_of(&E2E);
         /// the PROXY protocol
         proxy_protocol: Option<RawProxyProtocol> = "", || section("proxy_protocol");
         /// URL path of the WebSocket; `ws` only
         path: Option<Text> = code(WS_PATH), text;
-        /// limits of this listener, on top of the file's
-        limits: Option<RawLimits> = "the file's", || section("limits");
+        /// limits of this listener, which override the top-level ones
+        limits: Option<RawLimits> = "the top-level value", || section("limits");
     }
 
     /// `bearer` of a listener: JSON Web Tokens, which `certus jwt create` and identity providers make.
     "bearer" RawBearer, shown as ShownBearer {
-        /// the issuer's public keys, followed as they change: a file or directory with PEM or JWK sets, or the `https://`
+        /// the identity provider's public keys, reloaded when they change: a file or directory with PEM or JWK sets, or the `https://`
         /// URL of a JWK set or of a discovery document
         keys: Option<Text> = "by OpenID Connect Discovery at `issuer`", text;
         /// the only accepted issuer, `iss`
         issuer: Text = "", text;
-        /// the name of the service, which a token must have in `aud`
+        /// the name of the service, which a JWT must have in `aud`
         audience: Text = "", text;
-        /// `HS256` for shared secrets instead of public keys: all who check such tokens can also make them
+        /// `HS256` for shared secrets instead of public keys: anyone who can verify such JWTs can also create them
         algorithm: Option<Text> = "that of the key", || one_of(&BEARER_ALGORITHMS);
         /// file with the roots of the server that has the keys
         ca: Option<Text> = "the system's", text;
-        /// file with a token that this server demands, as Kubernetes does
+        /// file with a bearer token that this server requires, as Kubernetes does
         token_file: Option<Text> = "none", text;
         /// how often the keys are fetched from the server; at least `2s`
         refresh: Option<Text> = code(defaults::BEARER_KEYS_REFRESH), text;
-        /// the longest accepted lifetime of a token
+        /// the longest accepted lifetime of a JWT
         max_lifetime: Option<Text> = code(defaults::BEARER_LIFETIME_MAX), text;
-        /// the length of the longest accepted token, at most `61440`
+        /// the size limit of a JWT in bytes, at most `61440`
         max_bytes: Option<Text> = code(defaults::BEARER_BYTES_MAX), number;
     }
 
@@ -475,7 +475,7 @@ sections! {
     "peer" RawPeer, shown as ShownPeer {
         /// name in logs and metrics
         name: Option<Text> = "`TRANSPORT-PORT`, made unique", text;
-        /// the peer's identity: a SPIFFE id, an agent's id of 64 hexadecimal digits (`agent:` before them is
+        /// the peer's identity: a SPIFFE ID, an agent's id of 64 hexadecimal digits (`agent:` before them is
         /// optional), or `by-name` for a server that is not Certus
         id: Text = "", text;
         /// the transport of the other node's listener; `postgres` for a server of PostgreSQL
@@ -485,10 +485,10 @@ sections! {
         /// local HOST:PORT whose plaintext connections are forwarded to the peer; keep it on loopback.
         /// Without it the node only keeps a connection open
         listen: Option<Text> = "none", text;
-        /// no TLS from here, because it begins elsewhere on the way
+        /// no TLS from this node, because a proxy on the way starts it
         plaintext: Option<Text> = "`false`", flag;
-        /// TLS to this peer, on top of the file's; a SPIFFE id and `by-name` need `strict: true`
-        tls: Option<RawTls> = "the file's", || section("tls");
+        /// TLS settings of this peer, which override the top-level ones; a SPIFFE ID and `by-name` need `strict: true`
+        tls: Option<RawTls> = "the top-level value", || section("tls");
         /// end-to-end sessions inside TLS: `auto` or `never`
         e2e: Option<Text> = "`auto`", || one_of(&E2E);
         /// whether an intermediary, such as a reverse proxy, terminates TLS; the listener behind it needs
@@ -500,9 +500,9 @@ sections! {
         http_proxy: Option<Hidden> = "none", text;
         /// URL path of the WebSocket; `ws` only
         path: Option<Text> = code(WS_PATH), text;
-        /// file with the bearer token to show to the peer; something else keeps it current. Not over `tcp`
+        /// file with the bearer token to send to the peer; something else keeps it current. Not over `tcp`
         bearer_file: Option<Text> = "none", text;
-        /// timeouts of this peer, on top of the file's
-        limits: Option<RawLimits> = "the file's", || section("peer_limits");
+        /// timeouts of this peer, which override the top-level ones
+        limits: Option<RawLimits> = "the top-level value", || section("peer_limits");
     }
 }

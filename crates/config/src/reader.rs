@@ -155,7 +155,7 @@ impl Reader<'_> {
             Ok(None) => Ok(address.to_owned()),
             _ => {
                 let error = self.error_at(raw, &format!("{key}: a manager's URL has only an address here"));
-                Err(error.hint("certus://HOST:PORT; a pin is given with --manager or --pin"))
+                Err(error.hint("certus://HOST:PORT; give the root fingerprint with --manager or --pin"))
             }
         };
         let addresses: Vec<String> = addresses.map(plain).collect::<Result<_, _>>()?;

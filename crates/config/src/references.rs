@@ -267,8 +267,8 @@ fn finding(is_error: bool, key: String, document: &Path, line: u64, mut diagnost
     let location = format!("{}, line {line}: {key}", document.display());
     diagnostic.facts.insert(0, ("named in".to_owned(), location));
     if diagnostic.code == error_code::FILE && diagnostic.hint.is_none() {
-        let hint = "see ls -l as the node's user; relative paths begin where the node is started; --no-files, if the \
-                    files are on another machine";
+        let hint = "check the path with ls -l as the node's user. Relative paths start at the node's working directory. \
+                    If the files are on another machine, add --no-files";
         diagnostic.hint = Some(hint.to_owned());
     }
     Finding { is_error, key, line, diagnostic }

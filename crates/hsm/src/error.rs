@@ -28,7 +28,7 @@ pub(crate) fn failed(error: Error) -> Diagnostic {
         | ActionProhibited
         | OperationNotInitialized => unusable("the PKCS#11 token does not support or permit this")
             .hint("try another key type, or make the key with the vendor's tool and give its URI"),
-        _ => unavailable("the PKCS#11 token fails").hint("check the device, and the connection to it"),
+        _ => unavailable("the PKCS#11 token has failed").hint("check the device, and the connection to it"),
     };
     why.fact("answer", format!("{answer:?} to C_{function:?}"))
 }

@@ -67,7 +67,7 @@ impl Token {
                 "the signatures of the key in the PKCS#11 token do not match the certificate",
             )
             .fact("expected", public.hash().short())
-            .hint("use the token that had the key when the certificate was made"));
+            .hint("use the PKCS#11 token that had the key when the certificate was made"));
         }
         self.handles.insert(public.hash(), handle);
         Ok(signature)

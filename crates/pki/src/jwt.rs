@@ -218,37 +218,37 @@ impl JwtPolicy {
 #[non_exhaustive]
 pub enum JwtRejection {
     /// The token is malformed.
-    #[error("the token cannot be read: its {part} is malformed")]
+    #[error("the JWT cannot be read: its {part} is malformed")]
     Malformed {
         /// The part or claim.
         part: &'static str,
     },
     /// The token exceeds the size limit.
-    #[error("the token is too large")]
+    #[error("the JWT is too large")]
     TooLarge,
     /// A required claim or header parameter is missing.
-    #[error("the token has no `{claim}`")]
+    #[error("the JWT has no `{claim}`")]
     Missing {
         /// The claim.
         claim: &'static str,
     },
     /// The header has `crit`, and no extension is supported (RFC 7515 §4.1.11).
-    #[error("the token demands an extension with `crit`")]
+    #[error("the JWT demands an extension with `crit`")]
     Extension,
     /// No known key has the token's `kid`.
-    #[error("the token is signed with an unknown key")]
+    #[error("the JWT is signed with an unknown key")]
     UnknownKey {
         /// The `kid` of the token.
         kid: String,
     },
     /// The key is in the issuer's JWK set, but cannot verify tokens.
-    #[error("the token's key is not for signatures, or of an unsupported type or size")]
+    #[error("the JWT's key is not for signatures, or of an unsupported type or size")]
     UnusableKey {
         /// The `kid` of the token.
         kid: String,
     },
     /// The key does not allow the token's `alg`.
-    #[error("the token is signed with another algorithm than its key has")]
+    #[error("the JWT is signed with an algorithm that does not match its key")]
     Algorithm {
         /// The algorithm of the key.
         expected: &'static str,
@@ -256,10 +256,10 @@ pub enum JwtRejection {
         came: String,
     },
     /// The signature is invalid.
-    #[error("the token's signature is wrong")]
+    #[error("the JWT's signature is wrong")]
     Signature,
     /// `iss` is not the accepted issuer.
-    #[error("the token is from another issuer")]
+    #[error("the JWT is from another issuer")]
     Issuer {
         /// The accepted issuer.
         expected: String,
@@ -267,7 +267,7 @@ pub enum JwtRejection {
         came: String,
     },
     /// `aud` does not contain this service.
-    #[error("the token is for another audience")]
+    #[error("the JWT is for another audience")]
     Audience {
         /// The name of this service.
         expected: String,
@@ -275,7 +275,7 @@ pub enum JwtRejection {
         came: String,
     },
     /// `exp` has passed.
-    #[error("the token expired {}", .expired_at.relative_to(*.now))]
+    #[error("the JWT expired {}", .expired_at.relative_to(*.now))]
     Expired {
         /// The time of the check.
         now: UnixTime,
@@ -283,7 +283,7 @@ pub enum JwtRejection {
         expired_at: UnixTime,
     },
     /// `nbf` or `iat` is in the future.
-    #[error("the token is valid {}", .begins.relative_to(*.now))]
+    #[error("the JWT is valid {}", .begins.relative_to(*.now))]
     NotYetValid {
         /// The time of the check.
         now: UnixTime,
@@ -291,7 +291,7 @@ pub enum JwtRejection {
         begins: UnixTime,
     },
     /// The token's lifetime exceeds the policy's limit.
-    #[error("the token lives too long")]
+    #[error("the JWT's lifetime is too long")]
     TooLong {
         /// The longest accepted lifetime.
         most: Lifetime,

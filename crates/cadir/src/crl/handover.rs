@@ -30,7 +30,7 @@ pub struct Handover {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyStaysOut {
     /// The CA lacks the key usage cRLSign.
-    #[error("it may not sign lists")]
+    #[error("it may not sign CRLs")]
     MayNotSign,
     /// The key is not there.
     #[error("its key is not in the directory")]
@@ -39,13 +39,13 @@ pub enum KeyStaysOut {
     #[error("its key has a passphrase that was not given")]
     Locked,
     /// The key is in a PKCS#11 token.
-    #[error("its key stays in its token")]
+    #[error("its key stays in its HSM")]
     InToken,
     /// The key is that of a root which signs only CAs, and is kept elsewhere.
     #[error("its key stays offline")]
     Offline,
     /// The user wants it so.
-    #[error("its key stays out")]
+    #[error("its key was not imported")]
     Wanted,
 }
 

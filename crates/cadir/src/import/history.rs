@@ -337,13 +337,13 @@ impl History {
         // The user has chosen one of several roots.
         let is_of_other = self.cas.others.iter().any(|ca| is_list_of(list, &ca.certificate));
         if self.source.root.is_some() && is_of_other {
-            return self.left_out.push(format!("{origin}: the list of {}, below another root", list.issuer));
+            return self.left_out.push(format!("{origin}: the CRL of {}, below another root", list.issuer));
         }
-        let why = unusable("a revocation list is not signed by this CA")
+        let why = unusable("a CRL is not signed by this CA")
             .fact("list", origin)
             .compared(format!("a signature of {}, or of a CA below it", self.root().subject), &list.issuer);
         self.stray_lists.push(why.hint(match is_of_other {
-            true => "its CA is below another root: name this one with --root FILE to leave that list out",
+            true => "its CA is below another root: name this one with --root FILE to leave that CRL out",
             false => "move the file away; or, if an intermediate CA has signed it, add that with --certs",
         }));
     }

@@ -116,10 +116,10 @@ pub(super) fn unknown_error(origins: &[&Origin], is_vault: bool) -> Diagnostic {
     });
     let way = match is_vault {
         true => {
-            "use a token that may list MOUNT/certs of each mount. For a CA that is offline or in another namespace, let it sign a new list, and add that with --crl FILE"
+            "use a Vault token that may list MOUNT/certs of each mount. For a CA that is offline or in another namespace, let it sign a new CRL, and add that with --crl FILE"
         }
         false => {
-            "add the CA's directory with --certs DIR, its database with --index FILE, or its current list with --crl FILE"
+            "add the CA's directory with --certs DIR, its database with --index FILE, or its current CRL with --crl FILE"
         }
     };
     why.hint(format!("{way}. If it has revoked nothing else, add --accept-unknown-revocations"))

@@ -34,7 +34,7 @@ impl CaDir {
     ) -> Result<PlannedRevocation, CaDirError> {
         if named.iter().any(|issued| issued.role == Role::Root) {
             return Err(CaDirError::Order {
-                what: "no list can revoke a root",
+                what: "a CRL cannot revoke a root",
                 hint: "certus ca rotate --compromised --yes replaces it",
             });
         }
@@ -80,7 +80,7 @@ impl CaDir {
         if keys.iter().any(|key| compromised.contains(&key.hash())) {
             return Err(CaDirError::Order {
                 what: "the key is compromised: a certificate for it was revoked with that reason",
-                hint: "its holder must create a new key with certus key create, and a new request for it",
+                hint: "the certificate's owner must create a new key with certus key create, and a new CSR for it",
             });
         }
         Ok(())

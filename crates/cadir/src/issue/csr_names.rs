@@ -48,8 +48,7 @@ impl NameSelection<'_> {
             if requested.is_empty() || !allow.is_empty() {
                 return diagnostic;
             }
-            let hint =
-                "add --allow-name NAMES to accept names of the request, or set others with --dns and --ip";
+            let hint = "add --allow-name NAMES to accept SANs of the CSR, or set others with --dns and --ip";
             diagnostic.fact("asked for", requested.join(", ")).hint(hint)
         })?;
         if !self.is_subject_given

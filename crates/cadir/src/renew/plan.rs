@@ -252,7 +252,7 @@ fn revoked_error(inventory: &Inventory, issued: &Issued, now: UnixTime) -> Diagn
     let output =
         outside.map(|dir| format!(" --output-dir {}", in_shell(&dir.to_string_lossy()))).unwrap_or_default();
     diagnostic.hint(format!(
-        "run `certus cert issue --role {role} {name}{output} --force` to issue another with the same names"
+        "run `certus cert issue --role {role} {name}{output} --force` to issue another with the same SANs"
     ))
 }
 

@@ -9,37 +9,41 @@ use super::node::LocalNode;
 /// The commands of `certus acme`.
 #[derive(Subcommand)]
 pub(crate) enum AcmeCommand {
-    /// Show the certificates of ACME CAs that a node on this machine keeps
-    #[command(after_help = "Exits with 3 if one is missing, or its renewal fails.
+    /// Show the certificates that a node on this machine gets from ACME CAs
+    #[command(after_help = "Exits with 3 if a certificate is missing, or its renewal fails.
 
 Examples:
   certus acme status --data-dir /var/lib/certus/worker")]
     Status(LocalNode),
-    /// Renew a certificate now, or try again without waiting
+    /// Renew a certificate now, or retry a failed renewal at once
     #[command(after_help = "Examples:
   certus acme renew www.example.org")]
     Renew(AcmeRenew),
     /// List the accounts of ACME clients that get certificates from the cluster
-    #[command(after_help = "`certus token create --service` admits them.
+    #[command(
+        after_help = "`certus token create --service` creates the EAB credentials with which clients register.
 
 Examples:
   certus acme accounts
-  certus acme accounts --state suspended --json")]
+  certus acme accounts --state suspended --json"
+    )]
     Accounts {
         /// Only accounts in this state
         #[arg(long, value_name = "STATE", value_parser = ACCOUNT_STATES)]
         state: Option<String>,
-        /// Only accounts that may have a name with this text in it
+        /// Only accounts with a permitted SAN that contains this text
         #[arg(long, value_name = "TEXT")]
         name: Option<String>,
     },
-    /// Let accounts get certificates again that were suspended after a compromise
+    /// Reactivate ACME accounts that were suspended after a compromise
     Confirm(AcmeConfirm),
-    /// End the account of an ACME client; its certificates stay valid
-    #[command(after_help = "To end all accounts of a token, use `certus token revoke`.
+    /// Deactivate an ACME account; its certificates stay valid
+    #[command(
+        after_help = "To deactivate all accounts of the same EAB credentials, use `certus token revoke`.
 
 Examples:
-  certus acme deactivate 3f09c1a2b4d5-1")]
+  certus acme deactivate 3f09c1a2b4d5-1"
+    )]
     Deactivate {
         /// Id of the account, as `certus acme accounts` shows it
         #[arg(value_name = "ID")]
@@ -62,18 +66,19 @@ pub(crate) struct AcmeRenew {
 /// `certus acme confirm`.
 #[derive(Args)]
 #[command(
-    after_help = "An intruder may have created or changed any account. `certus acme deactivate` ends those that are not yours.
+    after_help = "An attacker may have created or changed any account. Deactivate those that you do not recognise with
+`certus acme deactivate`.
 
 Examples:
   certus acme confirm 3f09c1a2b4d5-1
   certus acme confirm --unchanged-since 2026-11-20T08:00:00Z
-      all accounts from before the intrusion; also lists the workers that were admitted later"
+      all accounts from before the intrusion; also lists the workers that joined later"
 )]
 pub(crate) struct AcmeConfirm {
     /// Id of the account, as `certus acme accounts` shows it
     #[arg(value_name = "ID", required_unless_present = "unchanged_since", conflicts_with = "incident")]
     pub(crate) id: Option<String>,
-    /// All accounts that were neither created nor changed at this time or later; `3d` means three days ago
+    /// All accounts that were last created or changed before this time; `3d` means three days ago
     #[arg(long, value_name = "TIME", conflicts_with = "id", value_parser = time_or_age)]
     pub(crate) unchanged_since: Option<UnixTime>,
     #[command(flatten)]

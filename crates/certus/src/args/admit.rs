@@ -13,22 +13,22 @@ use super::login::GrantWord;
 /// The commands of `certus admit`.
 #[derive(Subcommand)]
 pub(crate) enum AdmitCommand {
-    /// Add a rule that admits the tokens of an OpenID Connect issuer, or pods
+    /// Add a join rule for the JWTs of an OIDC identity provider, or for Kubernetes pods
     Add(Box<AddRule>),
-    /// List the rules, and the nodes that each has admitted
+    /// List the join rules, and the nodes that joined through each
     #[command(after_help = "Examples:
   certus admit list
   certus admit list --json")]
     List,
-    /// Remove a rule, and log out its operators except yourself; its workers can no longer renew
+    /// Remove a join rule, and log out its operators except yourself; its workers can no longer renew
     #[command(after_help = "Examples:
   certus admit remove deploy
   certus admit remove staff --revoke --dry-run")]
     Remove {
-        /// The rule
+        /// Name of the join rule
         #[arg(value_name = "NAME")]
         name: NodeId,
-        /// Also revoke its workers now. Works after the removal too
+        /// Also revoke its workers now. This also works if the rule was removed earlier
         #[arg(long)]
         revoke: bool,
         /// Show what it would do, and change nothing
@@ -37,35 +37,36 @@ pub(crate) enum AdmitCommand {
         #[command(flatten)]
         no_question: super::options::withdrawal::NoQuestion,
     },
-    /// Say which rule admits a token, or which claim differs. Exits with 3 if none does
-    #[command(after_help = "The token goes to a manager, which decides as for a new node, and admits nobody.
+    /// Show which join rule matches a JWT, or which claim differs. Exits with 3 if no rule matches
+    #[command(after_help = "A manager checks the JWT as it would for a new node, but enrols nothing.
 
 Examples:
   certus admit test token.jwt
   kubectl create token web --audience certus --bound-object-kind Pod --bound-object-name web-0 | certus admit test -")]
     Test {
-        /// File with the token; `-` reads standard input
+        /// File with the JWT; `-` reads standard input
         #[arg(value_name = "FILE|-")]
         file: PathBuf,
-        /// The rule that the node would name
+        /// Test as if the node gave this --rule
         #[arg(long, value_name = "NAME")]
         rule: Option<NodeId>,
-        /// The role that it would join in [default: either]
+        /// Test a join with this role [default: either]
         #[arg(long, value_name = "ROLE")]
         role: Option<RuleRole>,
     },
-    /// Let rules admit again that were suspended after a compromise
+    /// Reactivate join rules that were suspended after a compromise
     #[command(
-        after_help = "An intruder may have added any rule. `certus admit remove --revoke` removes those that are not yours.
+        after_help = "An attacker may have added any rule. Remove those that you do not recognise with `certus admit
+remove --revoke`.
 
 Examples:
   certus admit confirm --unchanged-since 2026-11-20T08:00:00Z --dry-run
-      lists the rules that would admit again; those that another incident has suspended stay so
+      lists the rules that it would reactivate; rules suspended by another incident stay suspended
   certus admit confirm --unchanged-since 9d --incident ann
-      for the earlier theft of ann's key"
+      for the earlier compromise of ann's key"
     )]
     Confirm {
-        /// All rules that were neither added nor changed at this time or later; `3d` means three days ago
+        /// All rules that were last added or changed before this time; `3d` means three days ago
         #[arg(long, value_name = "TIME", value_parser = super::acme::time_or_age)]
         unchanged_since: UnixTime,
         #[command(flatten)]
@@ -80,10 +81,11 @@ Examples:
 #[derive(Args, Clone)]
 #[command(
     after_help = "All claims must match. A claim that is a list matches if it contains the value. Nested claims are
-written with dots, or as a JSON pointer. Needs the grant admin.
+written with dots, or as a JSON pointer. The command needs the permission level admin.
 
-A rule for a public issuer, such as GitHub, needs a claim that names an owner. For other issuers the
-command says whom the rule admits; on a terminal it asks before it gives operate or admin.
+Anyone can get a JWT from a public identity provider such as GitHub, so a rule for one needs a claim
+that names an owner. For other providers, the command prints who could join. On a terminal, it asks
+before it gives the permission level operate or admin.
 
 Examples:
   certus admit add deploy --issuer https://token.actions.githubusercontent.com \\
@@ -106,16 +108,17 @@ pub(crate) struct AddRule {
     /// A name for the rule
     #[arg(value_name = "NAME")]
     pub(crate) name: NodeId,
-    /// The issuer, exactly as in the claim `iss`
+    /// URL of the identity provider, exactly as in the `iss` claim
     #[arg(long, value_name = "URL")]
     pub(crate) issuer: Option<String>,
-    /// Pods of the managers' Kubernetes: NAMESPACE/NAME, or NAMESPACE/*
+    /// Service account of pods in the managers' Kubernetes cluster: NAMESPACE/NAME, or NAMESPACE/*
     #[arg(long, value_name = "NS/NAME", conflicts_with_all = ["claim", "claim_any", "shared", "role", "grant", "id", "audience", "client_id", "issuer_roots", "keys"])]
     pub(crate) service_account: Option<String>,
-    /// Service of these pods, whose names they get; may be repeated [default: the one named as the account]
+    /// Kubernetes Service whose DNS names these pods get as SANs; may be repeated [default: the Service with the
+    /// account's name]
     #[arg(long, value_name = "NAME", value_delimiter = ',', conflicts_with = "issuer")]
     pub(crate) service: Vec<String>,
-    /// Admit and renew these pods only if Kubernetes confirms the token by TokenReview
+    /// Enrol and renew these pods only if Kubernetes confirms their JWT by TokenReview
     #[arg(long, conflicts_with = "issuer")]
     pub(crate) require_review: bool,
     /// A claim that must match; the value may end in *; may be repeated
@@ -127,56 +130,60 @@ pub(crate) struct AddRule {
     /// Role of the nodes [default: client with --grant or --client-id, else worker]
     #[arg(long, value_name = "ROLE")]
     pub(crate) role: Option<RuleRole>,
-    /// What a client may do [default: read]
+    /// Permission level of clients [default: read]
     #[arg(long, value_name = "GRANT")]
     pub(crate) grant: Option<GrantWord>,
     /// Id of the nodes, with claims in braces [default: {email} for people, NAME with --shared, else NAME-{sub}]
     #[arg(long, value_name = "PATTERN")]
     pub(crate) id: Option<String>,
-    /// Many nodes have the same subject and perhaps the same token, as in a scale set. Each gets the id, `_`, its host name and a tag
+    /// Allow many nodes with the same subject, or even the same JWT, as in a scale set. Each node's id is --id,
+    /// `_`, its host name and a tag
     #[arg(long, conflicts_with = "client_id")]
     pub(crate) shared: bool,
-    /// DNS name of a worker, with claims in braces before its domain; may be repeated
+    /// DNS SAN of a worker; claims in braces may precede its domain; may be repeated
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     pub(crate) san: Vec<String>,
-    /// Lifetime of the certificates [default: 24h for workers, 12h for people, 1h for other clients]
+    /// Lifetime of each certificate; it does not limit access, because nodes renew with a fresh JWT [default: 24h
+    /// for workers, 12h for people, 1h for other clients]
     #[arg(long, value_name = "TIME", alias = "ttl")]
     pub(crate) lifetime: Option<Lifetime>,
     /// Value that the claim `aud` must have [default: spiffe://CLUSTER]
     #[arg(long, value_name = "AUDIENCE", conflicts_with = "client_id", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) audience: Option<String>,
-    /// Let people log in with `certus login --sso`: the id of a public client at the issuer
+    /// Let people log in with `certus login --sso`: the id of a public OAuth client at the identity provider
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) client_id: Option<String>,
-    /// The secret that Google gives even to such a client. Everybody who reaches a manager can read it
+    /// Client secret, which Google requires even of a public client. Anyone who can reach a manager can read it
     #[arg(long, value_name = "TEXT", requires = "client_id")]
     pub(crate) public_client_secret: Option<String>,
-    /// Scopes of a login beside `openid` [default: email, profile and groups, if the issuer has them]
+    /// Scopes to request besides `openid` [default: email, profile and groups, if the provider supports them]
     #[arg(long, value_name = "SCOPE", value_delimiter = ',', requires = "client_id")]
     pub(crate) scope: Vec<String>,
-    /// State that no other client or scope gets a user name that these logins lack. Blocks of addresses rely on it
+    /// Declare that the provider sends no further user name claim to other clients or scopes. Blocks of e-mail
+    /// addresses rely on this
     #[arg(long, requires = "client_id", conflicts_with = "keys")]
     pub(crate) all_user_names: bool,
-    /// Redirect URI of a login, on loopback. Without a port, any free one; if repeated, the first that is free [default: `http://127.0.0.1/callback`]
+    /// Redirect URI of a login, on loopback. Without a port, any free port is used; if repeated, the first free URI
+    /// [default: `http://127.0.0.1/callback`]
     #[arg(long, value_name = "URI", requires = "client_id")]
     pub(crate) redirect_uri: Vec<String>,
-    /// File with the roots of the issuer's server [default: those of the system]
+    /// File with the roots that verify the identity provider's server [default: the system's]
     #[arg(long, value_name = "FILE")]
     pub(crate) issuer_roots: Option<PathBuf>,
-    /// File with the issuer's JWK set, for managers that cannot reach it
+    /// File with the identity provider's JWK set, for managers that cannot reach the provider
     #[arg(long, value_name = "FILE")]
     pub(crate) keys: Option<PathBuf>,
-    /// Longest lifetime of a token [default: 25h]
+    /// Longest accepted lifetime of a JWT [default: 25h]
     #[arg(long, value_name = "TIME")]
     pub(crate) max_token_lifetime: Option<Lifetime>,
-    /// Replace the rule with this name. It keeps the claims, id, names and limits that you do not give. A lower grant holds at
-    /// once. With narrower claims or names, its operators must log in again
+    /// Replace the rule with this name, keeping the claims, id, SANs and limits that you do not give. A lower
+    /// permission level applies at once. If you narrow the claims or SANs, the rule's operators must log in again
     #[arg(long)]
     pub(crate) replace: bool,
-    /// With --replace: keep nothing of the former rule
+    /// With --replace: keep nothing of the previous rule
     #[arg(long, requires = "replace")]
     pub(crate) reset: bool,
-    /// Add the rule without a question, even if it seems to admit everybody
+    /// Do not ask for confirmation, even if the rule seems to let anyone join
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -186,7 +193,7 @@ pub(crate) struct AddRule {
 pub(crate) enum RuleRole {
     /// A node that proxies services
     Worker,
-    /// A person or a program that operates the cluster
+    /// A person or an application that operates the cluster
     Client,
 }
 

@@ -22,13 +22,13 @@ use intermediate::{CompleteIssuer, RequestIssuer, SignIntermediate};
 pub(crate) enum CaCommand {
     /// Create a CA, and certificates for hosts
     Init(Box<CaInit>),
-    /// Take over the CA of another tool, with its certificates and revocations
+    /// Import the CA of another tool, with its certificates and revocations
     Import(Box<CaImport>),
     /// Create the next intermediate CA below the root, so that the root's key can go offline
     AddIssuer(AddIssuer),
     /// Sign the intermediate CA of another tool
     SignIntermediate(Box<SignIntermediate>),
-    /// Create a key and a request, to become an intermediate below another CA
+    /// Create a key and a CSR, to become an intermediate CA below another CA
     Request(RequestIssuer),
     /// Install the certificate that was signed for `ca request`
     Complete(CompleteIssuer),
@@ -46,7 +46,7 @@ pub(crate) enum CaCommand {
     Crl(CaCrl),
     /// Replace the root in steps, without an interruption
     Rotate(CaRotate),
-    /// Create the certificate of a Kubernetes service, in a pod
+    /// Create the certificate of a Kubernetes Service, in a pod
     InitContainer(Box<InitContainer>),
 }
 
@@ -66,10 +66,11 @@ pub(crate) struct CaBundle {
 /// `certus ca crl`.
 #[derive(Args)]
 #[command(
-    after_help = "Writes ca.crl, intermediate.crl if there is an intermediate, and all.crl with all of them. While the
-root's key is offline, its stored list is used.
-Programs reject every certificate once its list is overdue, so run this from a timer, well before.
-`certus ca status` and `certus cert check` report overdue lists.
+    after_help = "Writes ca.crl, intermediate.crl if there is an intermediate CA, and all.crl with all CRLs. While the
+root's key is offline, the root's stored CRL is used.
+
+Once a CRL has expired, applications reject every certificate of that CA. So run this command from a
+timer, well before then. `certus ca status` and `certus cert check` report overdue CRLs.
 
 Examples:
   certus ca crl --ca certs
@@ -80,20 +81,22 @@ Examples:
 pub(crate) struct CaCrl {
     #[command(flatten)]
     pub(crate) ca_args: CaSelection,
-    /// Time until the next list is due [default: 7d]
+    /// Time until the CRLs' next update [default: 7d]
     #[arg(long, alias = "ttl", value_name = "TIME")]
     pub(crate) lifetime: Option<Lifetime>,
-    /// Time until the root's next list is due [default: --lifetime; without it, until its intermediates expire]
+    /// Time until the next update of the root's CRL [default: --lifetime; without it, until the intermediate CAs
+    /// expire]
     #[arg(long, value_name = "TIME")]
     pub(crate) root_lifetime: Option<Lifetime>,
-    /// Also write all lists that a verifier needs to this file; `-` is standard output
+    /// Also write all CRLs that an application needs to this file; `-` is standard output
     #[arg(long = "output", short = 'o', alias = "out", value_name = "FILE|-")]
     pub(crate) out: Option<PathBuf>,
 }
 
 /// `certus ca rotate`.
 #[derive(Args)]
-#[command(after_help = "Without a step it starts a rotation. If one has started, it shows what remains: the
+#[command(
+    after_help = "Without --activate or --finish, the command starts a rotation. If one is in progress, it lists the
 certificates that still depend on the old root, and the command that renews them.
 
 Examples:
@@ -104,7 +107,8 @@ Examples:
   certus ca rotate --ca certs --finish
       removes the old root from the bundle, once no certificate in use depends on it
   certus ca rotate --ca certs --compromised --yes
-      after the key was stolen: replaces the root at once; certificates of the old one become invalid")]
+      replaces a compromised root at once; the old root's certificates become invalid"
+)]
 pub(crate) struct CaRotate {
     #[command(flatten)]
     pub(crate) ca_args: CaSelection,
@@ -114,7 +118,7 @@ pub(crate) struct CaRotate {
     /// Remove the old root
     #[arg(long, conflicts_with = "emergency")]
     pub(crate) finish: bool,
-    /// Replace the root at once, because its key was stolen
+    /// Replace the root at once, because its key is compromised
     #[arg(long = "compromised", alias = "emergency", requires = "yes")]
     pub(crate) emergency: bool,
     /// Key type of the next root [default: that of the current root]
@@ -123,7 +127,8 @@ pub(crate) struct CaRotate {
     /// PKCS#11 URI of the new root's key, or the word `file` [default: where the current one is]
     #[arg(long, value_name = "URI|file", conflicts_with_all = ["activate", "finish"])]
     pub(crate) new_root_key: Option<KeyPlace>,
-    /// With --activate or --compromised: PKCS#11 URI of the new issuer's key, or the word `file` [default: where the previous one is]
+    /// With --activate or --compromised: PKCS#11 URI of the new intermediate CA's key, or the word `file` [default:
+    /// where the previous key is]
     #[arg(long, value_name = "URI|file", conflicts_with = "finish")]
     pub(crate) issuer_key: Option<KeyPlace>,
     #[command(flatten)]
@@ -131,7 +136,7 @@ pub(crate) struct CaRotate {
     /// Finish, or start another rotation, although certificates in use depend on the old root
     #[arg(long)]
     pub(crate) force: bool,
-    /// Confirm that everything must be issued again
+    /// Confirm that all certificates must be issued again
     #[arg(long)]
     pub(crate) yes: bool,
 }
@@ -213,7 +218,7 @@ pub(crate) struct CaInit {
     /// Lifetime of the CA
     #[arg(long, value_name = "TIME")]
     pub(crate) ca_lifetime: Option<Lifetime>,
-    /// Lifetime of the first intermediate of the preset `private`
+    /// Lifetime of the first intermediate CA of the preset `private`
     #[arg(long, help_heading = "Preset private", value_name = "TIME")]
     pub(crate) issuer_lifetime: Option<Lifetime>,
     /// Number of CAs allowed in a chain below the root (path length) [default: no limit]
@@ -229,7 +234,7 @@ pub(crate) struct CaInit {
     /// Encrypt the CA's keys with the passphrase in this file; `-` reads standard input
     #[arg(long, value_name = "FILE|-")]
     pub(crate) passphrase_file: Option<PathBuf>,
-    /// Directory on the hosts where their files will be, for the printed steps
+    /// Directory for the files on the hosts; used only in the printed steps
     #[arg(long, value_name = "DIR", default_value = "/etc/certus/tls")]
     pub(crate) host_dir: PathBuf,
     /// Replace existing files
@@ -248,7 +253,7 @@ Examples:
 pub(crate) struct AddIssuer {
     #[command(flatten)]
     pub(crate) ca_args: CaSelection,
-    /// Common name [default: that of the root with `issuer` and a number]
+    /// Common name [default: the root's, followed by `issuer` and a number]
     #[arg(long, visible_alias = "name", value_name = "NAME", conflicts_with = "subject")]
     pub(crate) cn: Option<String>,
     /// Whole subject
@@ -257,7 +262,7 @@ pub(crate) struct AddIssuer {
     /// Key type [default: that of the root]
     #[arg(long, value_name = "TYPE")]
     pub(crate) key_type: Option<KeyType>,
-    /// PKCS#11 URI of the new issuer's key, or the word `file` [default: where the previous one is]
+    /// PKCS#11 URI of the new intermediate CA's key, or the word `file` [default: where the previous key is]
     #[arg(long, value_name = "URI|file")]
     pub(crate) issuer_key: Option<KeyPlace>,
     #[command(flatten)]
@@ -265,10 +270,10 @@ pub(crate) struct AddIssuer {
     /// Number of CAs allowed in a chain below it (path length)
     #[arg(long, value_name = "N", default_value = "0")]
     pub(crate) path_length: u8,
-    /// Limit it to these names (name constraints) [default: those of the previous issuer]
+    /// Limit it to these names (name constraints) [default: those of the previous intermediate CA]
     #[arg(long, value_name = "NAMES,…", value_delimiter = ',')]
     pub(crate) permit: Vec<Subtree>,
-    /// Forbid these names (name constraints) [default: those of the previous issuer]
+    /// Forbid these names (name constraints) [default: those of the previous intermediate CA]
     #[arg(long, value_name = "NAMES,…", value_delimiter = ',')]
     pub(crate) exclude: Vec<Subtree>,
 }

@@ -17,11 +17,11 @@ use renew::Renew;
 /// The commands of `certus cert`.
 #[derive(Subcommand)]
 pub(crate) enum CertCommand {
-    /// Create a key and a certificate, signed by a CA in files or the cluster
+    /// Create a key and a certificate, signed by a file-based CA or the cluster
     Issue(Box<Issue>),
-    /// Sign a certificate signing request with a CA in files or the cluster
+    /// Sign a certificate signing request (CSR) with a file-based CA or the cluster
     Sign(Box<Sign>),
-    /// Renew certificates of a CA in files, with the same names and lifetime
+    /// Renew certificates of a file-based CA, with the same SANs and lifetime
     Renew(Box<Renew>),
     /// Verify a certificate against trusted roots, and explain why it fails
     Verify(Verify),
@@ -34,7 +34,7 @@ pub(crate) enum CertCommand {
     /// Show what a certificate contains
     #[command(aliases = ["inspect", "show"])]
     Info(Info),
-    /// Revoke one certificate, or all with a name; a node's id is then blocked
+    /// Revoke a certificate, or all certificates of a node or a name; revoking a node also blocks its id
     Revoke(Revoke),
     /// Renew certificates of a cluster now, with new keys: yours, one node's or all
     Rotate(Rotate),
@@ -43,9 +43,9 @@ pub(crate) enum CertCommand {
 /// `certus cert list`.
 #[derive(Args)]
 #[command(
-    after_help = "Shows the newest certificate of each node that is neither revoked nor expired, then those of
-services; options show others. Pages are printed as they arrive. With --limit, the last line has the cursor of the next
-page, which stays valid when certificates are added or removed.
+    after_help = "Shows the newest certificate of each node that is neither revoked nor expired, then the application
+certificates. Options select others. Pages are printed as they arrive. With --limit, the last line
+has the cursor of the next page, which stays valid when certificates are added or removed.
 
 Examples:
   certus cert list
@@ -62,9 +62,9 @@ Examples:
   certus cert list --limit 100 --json | jq -r .next
       prints the cursor for --after
   certus cert list --ca certs
-      what a CA in files issued
+      what a file-based CA issued
   certus cert list --services --expiring 7d
-      certificates that ACME clients got, with their accounts
+      application certificates, with the accounts of ACME clients
   certus cert list --unknown
       after a restore; to reject one of them, run `certus cert revoke SERIAL`
 
@@ -76,7 +76,7 @@ pub(crate) struct List {
     /// Only certificates of this node: an id, or ROLE/ID
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
-    /// Only certificates with this role: manager, worker, client, or service, as --services does
+    /// Only certificates with this role: manager, worker, client, or service (the same as --services)
     #[arg(long, value_name = "ROLE")]
     pub(crate) role: Option<Role>,
     /// Only certificates of nodes whose id begins with this text
@@ -91,7 +91,7 @@ pub(crate) struct List {
     /// Only revoked certificates; with --all also those that have expired
     #[arg(long)]
     pub(crate) revoked: bool,
-    /// Only certificates signed by this issuer: a manager's id, or a prefix of the issuer's key hash
+    /// Only certificates signed by this intermediate CA: a manager's id, or a prefix of the CA's key hash
     #[arg(long, value_name = "ISSUER")]
     pub(crate) issuer: Option<String>,
     /// Include revoked and expired certificates, and those that nodes have replaced
@@ -107,18 +107,18 @@ pub(crate) struct List {
     /// Continue after this cursor of an earlier list with the same options
     #[arg(long, value_name = "CURSOR")]
     pub(crate) after: Option<String>,
-    /// Certificates in use that are not on record: issued after a backup that was restored
+    /// Certificates that are in use but not in the database, because they are newer than a restored backup
     #[arg(long, conflicts_with_all = ["node", "role", "prefix", "expiring", "revoked", "issuer", "all", "sort",
         "limit", "after"])]
     pub(crate) unknown: bool,
-    /// Certificates of the CA that `cluster init --from-ca` adopted
+    /// Certificates of the CA that `cluster init --from-ca` imported
     #[arg(long, conflicts_with_all = ["node", "role", "prefix", "expiring", "revoked", "issuer", "all", "sort",
         "limit", "after", "unknown"])]
     pub(crate) adopted: bool,
-    /// Only certificates of other programs: by ACME, by a worker, or by hand
+    /// Only application certificates: issued over ACME, delivered by a worker, or manually issued
     #[arg(long, conflicts_with_all = ["node", "role", "issuer", "sort", "unknown", "adopted"])]
     pub(crate) services: bool,
-    /// Only those of them that the service renews itself, that a worker renews, or a person
+    /// Only application certificates that are renewed by an ACME client (service), a worker, or manually (person)
     #[arg(long, value_name = "WHO", value_parser = certus_client::view::selection::HELD_BY,
         conflicts_with_all = ["node", "role", "issuer", "sort", "unknown", "adopted"])]
     pub(crate) held_by: Option<String>,
@@ -139,29 +139,30 @@ pub(crate) enum SortOrder {
 #[derive(Args)]
 #[command(after_help = "Examples:
   certus cert info
-      this user's own
+      this user's own certificate
   certus cert info --data-dir w1
-      that of a node on this machine
+      the certificate of a node on this machine
   certus cert info w1/certs/worker-web-1/node.crt
       a file; no manager is contacted
   certus cert info web-1
   certus cert info 7c01f0…e9
   certus cert info host-a --ca certs
-      from a CA in files
+      from a file-based CA
   certus cert info https://host-a.example.com
       the certificate of a server, and what it requests from clients; also HOST:PORT
   certus cert info mail.example.com:587 --starttls smtp
   certus cert info web.crt --key web.key
       also compares the key with the certificate; exits with 3 if they do not match
   certus cert info web.crt --text
-      every field, one a line, for diff
+      every field, one per line, for diff
   openssl req -new -key web.key -subj /CN=web | certus cert info -
 
-Files: certificates, bundles, requests, CRLs, keys, PKCS#7, PKCS#12; PEM or DER. All kinds of
+Files: certificates, bundles, CSRs, CRLs, keys, PKCS#7, PKCS#12; PEM or DER. All kinds of
 certificates are shown, also those that Certus would not accept. If one object cannot be read, the
 others are still shown and the exit code is 1.")]
 pub(crate) struct Info {
-    /// File, HOST:PORT, serial, node id or name of a service; `-` reads standard input [default: this user's certificate]
+    /// File, HOST:PORT, serial, node id or name in an application certificate; `-` reads standard input [default:
+    /// this user's certificate]
     #[arg(value_name = "FILE|HOST:PORT|SERIAL|NODE")]
     pub(crate) object: Option<String>,
     /// Show all fields of each certificate
@@ -185,24 +186,26 @@ pub(crate) struct Info {
   certus cert revoke web-2 --reason key-compromise --wait
       all certificates of web-2; returns when all connected nodes reject them
   certus cert revoke 7c01f0…e9 --reason superseded
-      one certificate; its whole node if it is the newest, or with --reason key-compromise
+      one certificate; the whole node if this is its newest, or with --reason key-compromise
   certus cert revoke shop.apps.internal
-      all valid certificates with this name; write service/NAME if a node has it as its id
+      all valid application certificates with this name; if a node has the same id, write
+      service/NAME to mean the application certificates
   certus cert revoke shop.crt --reason key-compromise
-      the holder of this certificate; an ACME client's account is suspended too
+      revokes this certificate's owner; an ACME client's account is suspended too
   certus cert revoke --account 3f09c1a2b4d5-1 --reason key-compromise
-      all certificates of an ACME account; the account ends
+      all certificates of an ACME account; also deactivates the account
   certus cert revoke --token 3f09c1a2b4d5 --dry-run
-      shows whom this token admitted; without --dry-run they are revoked, and the token ends
+      shows who joined with this token; without --dry-run, revokes them and the token
   certus cert revoke host-a --ca certs
-      from a CA in files, with its former certificates; updates all.crl, which the hosts need
+      in a file-based CA, also its previous certificates; updates all.crl, which the hosts need
 
 Reasons: unspecified, key-compromise, affiliation-changed, superseded, cessation-of-operation,
 privilege-withdrawn (RFC 5280 5.3.1)")]
 pub(crate) struct Revoke {
     #[command(flatten)]
     pub(crate) ca_args: CaSelection,
-    /// Node id, ROLE/ID, name of a service, serial, or a file with the certificate and its issuer
+    /// Node id, ROLE/ID, name in an application certificate (also as service/NAME), serial, or a file with the
+    /// certificate and its chain
     #[arg(
         value_name = "NODE|SERIAL|FILE",
         required_unless_present = "selection",
@@ -231,13 +234,13 @@ pub(crate) struct Revoke {
 #[derive(Args)]
 #[group(id = "selection", multiple = false)]
 pub(crate) struct Selection {
-    /// All nodes or services that this token admitted; `certus token list` shows the ids
+    /// All nodes or ACME accounts that used this join token or these EAB credentials; `certus token list` shows the ids
     #[arg(long, value_name = "ID")]
     pub(crate) token: Option<TokenId>,
     /// All certificates of this ACME account; `certus acme accounts` shows the ids
     #[arg(long, value_name = "ID")]
     pub(crate) account: Option<String>,
-    /// All certificates of all ACME accounts; `cert rotate` also renews those that workers keep for others
+    /// All certificates of all ACME accounts; `cert rotate` also renews those that workers deliver to applications
     #[arg(long)]
     pub(crate) services: bool,
 }
@@ -254,9 +257,10 @@ impl Selection {
 
 /// `certus cert rotate`.
 #[derive(Args)]
-#[command(after_help = "Replaces key and certificate without closing connections. Without options: this
-user's own, and the former ones are revoked. A node's former certificate stays valid for its
-connections; if others may have a node's key, use `certus cert revoke` instead.
+#[command(
+    after_help = "Replaces key and certificate without closing connections. Without options, it renews this user's own
+certificate and revokes the previous ones. A node's previous certificate stays valid for its open
+connections, so use `certus cert revoke` instead if a node's key may be compromised.
 
 With --all, workers renew first and then managers, a few at a time: the next one starts when
 another has its new certificate in use. Nodes that are offline renew when they are back, clients
@@ -266,16 +270,17 @@ Examples:
   certus cert rotate
       this user's own certificate
   certus cert rotate --data-dir w1
-      that of the running node with this data directory
+      the certificate of the running node with this data directory
   certus cert rotate --node web-1
   certus cert rotate shop.apps.internal
-      the certificate of a service: its ACME client renews when it looks next
+      an application certificate: its ACME client renews at its next check
   certus cert rotate --services
-      the same for all services; --account and --token select some
+      the same for all application certificates; --account and --token select some
   certus cert rotate --all
-  certus cert rotate --all --at-once 50 --json")]
+  certus cert rotate --all --at-once 50 --json"
+)]
 pub(crate) struct Rotate {
-    /// Renew this node or service: an id, ROLE/ID, or a name in the service's certificate
+    /// Renew this node or application certificate: an id, ROLE/ID, or a name in the certificate
     #[arg(value_name = "NAME", conflicts_with_all = ["node", "all", "data_dir", "selection"])]
     pub(crate) name: Option<String>,
     /// Renew one node: an id, or ROLE/ID
@@ -283,7 +288,7 @@ pub(crate) struct Rotate {
     pub(crate) node: Option<String>,
     #[command(flatten)]
     pub(crate) selection: Selection,
-    /// Renew every node of the cluster, and ask all services to renew
+    /// Renew every node of the cluster, and request the renewal of application certificates
     #[arg(long, conflicts_with_all = ["data_dir", "selection"])]
     pub(crate) all: bool,
     /// Renew the running node with this data directory, over its admin socket

@@ -21,9 +21,9 @@ use operators::{Operators, SetPolicy};
 pub(crate) enum ClusterCommand {
     /// Create a cluster and run its first manager
     Init(Box<Init>),
-    /// Show the managers, the issuers and the health of the cluster
+    /// Show the health of the cluster, its managers and its intermediate CAs
     #[command(
-        after_help = "Exits with 3 if too few managers answer for the cluster to accept changes, or if none of them could issue a certificate.
+        after_help = "Exits with 3 if the cluster has no quorum, or if no manager could issue a certificate.
 
 Examples:
   certus cluster status
@@ -34,13 +34,13 @@ Examples:
     Connections(ClusterConnections),
     /// Show the audit log: who changed what, when, and from where
     Audit(ClusterAudit),
-    /// Print the root certificates, for external clients
+    /// Print the root certificates, for applications
     Bundle(Bundle),
-    /// Print the revocation lists, for external clients
+    /// Print the CRLs, for applications
     Crl(ClusterCrl),
-    /// List, create or remove operators, or change what they may do
+    /// List, create or remove operators, or change their permission levels
     Operators(Operators),
-    /// Show or change lifetimes, the key type, the policy for expired workers, the address in certificates, and the webhook
+    /// Show or change lifetimes, the key type, the policy for expired workers, the URL in certificates, and the webhook
     Set(SetPolicy),
     /// Protect a manager's keys with an unlock key that is needed after each restart
     #[command(subcommand, arg_required_else_help = true)]
@@ -52,18 +52,18 @@ Examples:
     Backup(Backup),
     /// Create a manager from a backup, or only check the backup
     Restore(Restore),
-    /// Continue with one manager after most of them were lost
+    /// Continue with one manager after the quorum was lost for good
     Recover(Recover),
-    /// Tick off a step that `certus cluster status` shows after an incident or a root rotation
+    /// Mark a task as done in the checklist that `certus cluster status` shows after an incident or a root rotation
     #[command(
-        after_help = "Most steps end by themselves when they are done. This is for those that only a person can judge.
+        after_help = "Certus detects when most tasks are done. Use this command for those that it cannot check.
 
 Examples:
   certus cluster done root-files
   certus cluster done join-m3 --skip"
     )]
     Done(Done),
-    /// Show the managers' clocks, or declare them right
+    /// Show the managers' clocks, or confirm that they are correct
     #[command(
         after_help = "Exits with 3 if a clock is wrong, or if the cluster's time is ahead of the clocks.
 
@@ -78,9 +78,9 @@ Examples:
 /// `certus cluster done`.
 #[derive(Args)]
 pub(crate) struct Done {
-    /// Name of the step
+    /// Name of the task
     pub(crate) step: String,
-    /// End a step that is not done, such as the join of a manager that you do not replace
+    /// Skip a task that is not done, such as the join of a manager that you will not replace
     #[arg(long)]
     pub(crate) skip: bool,
 }
@@ -88,12 +88,12 @@ pub(crate) struct Done {
 /// `certus cluster clock`.
 #[derive(Args)]
 pub(crate) struct Clock {
-    /// Declare the clocks right: end the wait after a jump, and set the cluster's time back if it is ahead of them. Tokens
-    /// that have expired by that time stay closed
+    /// Confirm that the clocks are correct: stop waiting after a clock jump, and set the cluster's time back if it
+    /// is ahead of them. Join tokens that expired by the later time stay expired
     #[arg(long)]
     pub(crate) accept: bool,
-    /// Use the manager with this data directory, on its machine. For when operators cannot connect, or a single manager
-    /// does not start
+    /// Use the manager with this data directory, on its machine. Needed if operators cannot connect, or a single
+    /// manager does not start
     #[arg(long, value_name = "DIR", requires = "accept")]
     pub(crate) data_dir: Option<PathBuf>,
 }
@@ -101,8 +101,9 @@ pub(crate) struct Clock {
 /// `certus cluster connections`.
 #[derive(Args)]
 #[command(
-    after_help = "Workers report their connections to the managers, within 10 s. A row that only one end
-reports is that node's word. Two numbers, as 2/3, are those of the caller and of the server.
+    after_help = "Workers report their connections to the managers, within 10 s. If only one end reports a connection,
+nothing confirms that row. If the ends disagree, both numbers are shown: 2/3 means that the caller
+reports 2 and the server 3.
 
 Examples:
   certus cluster connections
@@ -112,13 +113,13 @@ Examples:
   certus cluster connections --failed --json"
 )]
 pub(crate) struct ClusterConnections {
-    /// Only connections of this node, or of this service, as `web-*`
+    /// Only connections of this node, or of a group of nodes such as `web-*`
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
-    /// Only parties with refused or failed connections
+    /// Only rows with refused or failed connections
     #[arg(long)]
     pub(crate) failed: bool,
-    /// One row for each pair of nodes, or of services [default: service above 16 nodes]
+    /// One row for each pair of nodes, or of node groups (`service`) [default: service above 16 nodes]
     #[arg(long, value_name = "UNIT")]
     pub(crate) by: Option<FlowUnit>,
 }
@@ -127,7 +128,7 @@ pub(crate) struct ClusterConnections {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum FlowUnit {
     Node,
-    /// Nodes whose ids differ only in a trailing number or the suffix of a pod
+    /// Groups of nodes whose ids differ only in a trailing number or the suffix of a pod
     Service,
 }
 
@@ -146,13 +147,13 @@ Examples:
   certus cluster audit --follow --json >> audit.jsonl"
 )]
 pub(crate) struct ClusterAudit {
-    /// Show this many entries, the newest
+    /// Show the newest N entries
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) last: u64,
     /// Show all entries
     #[arg(long, conflicts_with = "last")]
     pub(crate) all: bool,
-    /// Only entries by or about this node: an id
+    /// Only entries by or about the node with this id
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
     /// Only this kind of entry, as `node_revoked`
@@ -161,10 +162,10 @@ pub(crate) struct ClusterAudit {
     /// Only refused attempts
     #[arg(long)]
     pub(crate) refused: bool,
-    /// Only entries of this last period
+    /// Only entries that are at most this old, such as 1d
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<Lifetime>,
-    /// Go on with new entries until ctrl-c; with --json one object a line
+    /// Keep printing new entries until ctrl-c; with --json, one object per line
     #[arg(long, short, conflicts_with = "all")]
     pub(crate) follow: bool,
 }
@@ -184,7 +185,7 @@ pub(crate) struct Bundle {
     /// Write to this file instead of standard output
     #[arg(long, alias = "out", short, value_name = "FILE")]
     pub(crate) output: Option<PathBuf>,
-    /// Also replace a file that has anything but roots of this cluster
+    /// Replace the file even if it contains something other than roots of this cluster
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -199,17 +200,17 @@ pub(crate) enum BundleForm {
 /// `certus cluster crl`.
 #[derive(Args)]
 #[command(
-    after_help = "Programs that check certificates themselves, such as nginx, need these lists to refuse what
-was revoked. The file has one list for each CA of the cluster. A node keeps such a file current by itself:
-`publish` in its configuration.
+    after_help = "Applications that verify certificates themselves, such as nginx, need these CRLs to refuse revoked
+certificates. The file has one CRL for each CA of the cluster. To let a worker keep such a file
+current, set `publish` in its configuration.
 
 Examples:
   certus cluster crl --output /etc/nginx/certus.crl --force
       nginx: ssl_crl /etc/nginx/certus.crl;
   certus cluster crl | openssl crl -noout -text
-      the first list
+      shows the first CRL
   certus cluster crl --add root.crl
-      publishes a new list of an adopted CA whose key is not in the cluster"
+      publishes a new CRL of an imported CA whose key is not in the cluster"
 )]
 pub(crate) struct ClusterCrl {
     /// Write to this file instead of standard output
@@ -218,16 +219,18 @@ pub(crate) struct ClusterCrl {
     /// Replace an existing file
     #[arg(long)]
     pub(crate) force: bool,
-    /// Publish the lists in this file for adopted CAs whose keys the cluster lacks, and revoke what they name
+    /// Publish the CRLs in this file, and revoke the certificates on them; for imported CAs whose keys the cluster
+    /// lacks
     #[arg(long, value_name = "FILE", conflicts_with_all = ["output", "force"])]
     pub(crate) add: Option<PathBuf>,
 }
 
 /// `certus cluster operators create`.
 #[derive(Args)]
-#[command(after_help = "Use it for a new operator, or if an identity was lost or stolen, or has expired. Run
-it as the manager's user on the manager's machine, while the manager runs. Without --force, it replaces
-only your own current identity, or one that no longer works.
+#[command(
+    after_help = "Use it for a new operator, or if an identity was lost or compromised, or has expired.
+Run it as the manager's user on the manager's machine, while the manager runs. Without --force, it
+replaces only your own current identity, or one that no longer works.
 
 Examples:
   certus cluster operators create --data-dir m1
@@ -235,7 +238,8 @@ Examples:
   certus cluster operators create --data-dir m1 --force
       the same if its key is lost: that key is revoked
   certus cluster operators create --data-dir m1 --id ann --home ann
-      for another person: copy the directory to ~/.certus on that person's machine")]
+      for another person: copy the directory to ~/.certus on that person's machine"
+)]
 pub(crate) struct Operator {
     /// The manager's data directory [default: $CERTUS_HOME/manager]
     #[arg(long, value_name = "DIR")]
@@ -243,7 +247,7 @@ pub(crate) struct Operator {
     /// Id of the operator [default: cli-USER-MACHINE]
     #[arg(long, value_name = "ID")]
     pub(crate) id: Option<NodeId>,
-    /// Also revoke another key of this id, end its block, and replace any identity in this user's home
+    /// Also revoke another key of this id, remove a block of the id, and replace any identity in this user's home
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -261,9 +265,9 @@ pub(crate) struct Operator {
   certus cluster init --name lab --leaf-lifetime 2m
       nodes renew about every 80 seconds
   certus cluster init --name prod --data-dir m1 --autolock
-      prints an unlock key that is needed after every restart; without it a stolen disk is useless
+      prints an unlock key that is needed after every restart, so the disk alone reveals no key
   certus cluster init --name prod --data-dir m1 --from-ca certs
-      accepts the certificates that the CA in certs/ has issued, by the names in them")]
+      imports the CA in certs/: listeners can allow its certificates by their names")]
 pub(crate) struct Init {
     /// Name of the cluster, which cannot change: a-z 0-9 . - _ [default: generated, as cluster-3f09ac]
     #[arg(long, alias = "cn", value_name = "NAME")]
@@ -286,7 +290,7 @@ pub(crate) struct Init {
     /// Lifetime of node certificates
     #[arg(long, value_name = "TIME", default_value_t = defaults::LEAF_LIFETIME)]
     pub(crate) leaf_lifetime: Lifetime,
-    /// Lifetime of the managers' issuer certificates
+    /// Lifetime of the managers' intermediate CAs
     #[arg(long, value_name = "TIME", default_value_t = defaults::ISSUER_LIFETIME)]
     pub(crate) issuer_lifetime: Lifetime,
     /// Key type of the root: p256, p384, ed25519, rsa2048, rsa3072, rsa4096
@@ -295,10 +299,11 @@ pub(crate) struct Init {
     /// PKCS#11 URI of the root's key; it is generated unless it exists
     #[arg(long, value_name = "URI")]
     pub(crate) root_key: Option<KeyPlace>,
-    /// PKCS#11 token in which the manager generates its issuers' keys; `object` begins their labels
+    /// PKCS#11 token in which the manager generates the keys of its intermediate CAs; `object` is the prefix of
+    /// their labels
     #[arg(long, value_name = "URI", env = "CERTUS_ISSUER_KEY", hide_env_values = true)]
     pub(crate) issuer_key: Option<KeyPlace>,
-    /// Key type of issuers, the first manager and the first operator
+    /// Key type of the intermediate CAs, the first manager and the first operator
     #[arg(long, value_name = "TYPE", default_value = "p256")]
     pub(crate) key_type: KeyType,
     /// Encrypt the cluster key with an unlock key, which is printed once and needed after every restart
@@ -307,10 +312,11 @@ pub(crate) struct Init {
     /// With --autolock: file with your own passphrase; `-` reads standard input [env: CERTUS_PASSPHRASE]
     #[arg(long, value_name = "FILE|-", requires = "autolock")]
     pub(crate) passphrase_file: Option<PathBuf>,
-    /// Replace this user's identity for another cluster
+    /// Replace this user's existing identity, which belongs to another cluster
     #[arg(long)]
     pub(crate) force: bool,
-    /// Adopt a CA in files: its certificates stay good, its clients accept the cluster's nodes, and the cluster signs its revocation lists
+    /// Import a file-based CA: its certificates stay valid, its clients accept the cluster's nodes, and the cluster
+    /// signs its CRLs
     #[arg(long, value_name = "DIR|FILE")]
     pub(crate) from_ca: Option<PathBuf>,
     /// With --from-ca: key of that CA, if it is not in the CA directory
@@ -319,10 +325,10 @@ pub(crate) struct Init {
     /// With --from-ca: file with the passphrase of that key; `-` reads standard input
     #[arg(long, value_name = "FILE|-", requires = "from_ca")]
     pub(crate) ca_passphrase_file: Option<PathBuf>,
-    /// With --from-ca: keep that CA's keys out of the cluster, or go on without them. The cluster can then never add to its revocation lists
+    /// With --from-ca: do not import that CA's keys. The cluster can then never update that CA's CRLs
     #[arg(long, requires = "from_ca")]
     pub(crate) without_ca_keys: bool,
-    /// Address of the managers for programs that check certificates, which all certificates contain
+    /// Base URL of the managers' CRLs and OCSP responder, which all certificates contain
     #[arg(long, value_name = "http://HOST")]
     pub(crate) url: Option<PublicUrl>,
     #[command(flatten)]

@@ -12,8 +12,8 @@ use clap::{Args, Subcommand, ValueEnum};
 pub(crate) enum ConfigCommand {
     /// Check a configuration: print what it does, or its errors
     #[command(
-        after_help = "Reads what a worker or an agent would read, including certificates, keys and token, but starts nothing.
-Exits with 3 if a node would not start.
+        after_help = "Reads what a worker or an agent would read, including certificates, keys and the join token, but
+starts nothing. Exits with 3 if a node would not start.
 
 Examples:
   certus config check certus.yaml
@@ -40,7 +40,7 @@ Examples:
 pub(crate) struct CheckConfig {
     #[command(flatten)]
     pub(crate) document: Document,
-    /// Do not open the files that it names
+    /// Do not open the files that the configuration names
     #[arg(long)]
     pub(crate) no_files: bool,
 }
@@ -51,7 +51,7 @@ pub(crate) struct Document {
     /// The configuration file
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Kind of node [default: worker if the file names managers, a token or SPIFFE ids, else agent]
+    /// Kind of node [default: worker if the file names managers, a join token or SPIFFE IDs, else agent]
     #[arg(long)]
     role: Option<ConfigRole>,
 }

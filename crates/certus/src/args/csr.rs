@@ -13,7 +13,7 @@ pub(crate) enum CsrCommand {
     /// Create a certificate signing request for a key
     #[command(alias = "new")]
     Create(CsrNew),
-    /// Show what a request contains, and check its signature
+    /// Show what a CSR contains, and check its signature
     #[command(after_help = "Examples:
   certus csr info web.csr
   openssl req -new -key web.key -subj /CN=web | certus csr info -")]
@@ -59,7 +59,7 @@ pub(crate) struct CsrNew {
 /// `certus csr info`.
 #[derive(Args)]
 pub(crate) struct CsrInfo {
-    /// Request, PEM or DER; `-` reads standard input
+    /// CSR, as PEM or DER; `-` reads standard input
     #[arg(value_name = "FILE|-")]
     pub(crate) file: PathBuf,
 }

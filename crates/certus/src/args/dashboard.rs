@@ -11,7 +11,7 @@ once, for one browser. The command ends at ctrl-c, or after 12 hours.
 Examples:
   certus dashboard --open
   certus dashboard --write
-      also approve, revoke, rotate and create tokens, as far as your grant allows
+      also approve, revoke, rotate and create tokens, as far as your permission level allows
   certus dashboard --port 7446
       on another machine, after: ssh -L 7446:127.0.0.1:7446 HOST"
 )]

@@ -8,16 +8,16 @@ use clap::{Args, Subcommand};
 /// The commands of `certus jwt`.
 #[derive(Subcommand)]
 pub(crate) enum JwtCommand {
-    /// Create a token, with which a caller without a certificate shows who it is
+    /// Create a JWT, which authenticates a caller that has no certificate
     #[command(alias = "new")]
     Create(JwtCreate),
-    /// Verify a token, and show what it says
+    /// Verify a JWT, and show its claims
     #[command(after_help = "Examples:
   certus jwt verify reports.jwt --keys keys.json --issuer sso --audience db
   certus jwt verify reports.jwt --issuer https://login.internal --audience db
       fetch the keys from the issuer")]
     Verify(JwtVerify),
-    /// Print the public keys of tokens as a JWK set, for those who check them
+    /// Print public keys as a JWK set, for listeners and applications that verify JWTs
     #[command(after_help = "Examples:
   certus jwt keys login.key > keys.json
   certus jwt keys login.key next.key > keys.json
@@ -28,29 +28,29 @@ pub(crate) enum JwtCommand {
 /// `certus jwt create`.
 #[derive(Args)]
 #[command(
-    after_help = "A token cannot be revoked: keep its lifetime short. Listeners with `bearer:` accept it.
+    after_help = "A JWT cannot be revoked, so keep its lifetime short. Listeners with `bearer:` accept it.
 
 Examples:
   certus key create --output login.key
   certus jwt create --key login.key --issuer sso --subject reports --audience db --output reports.jwt"
 )]
 pub(crate) struct JwtCreate {
-    /// Private key that signs it; `-` reads standard input
+    /// Private key that signs the JWT; `-` reads standard input
     #[arg(long, value_name = "FILE|-")]
     pub(crate) key: PathBuf,
     /// File with the passphrase of the key, if it is encrypted
     #[arg(long, value_name = "FILE|-")]
     pub(crate) passphrase_file: Option<PathBuf>,
-    /// Who makes it (`iss`)
+    /// Issuer of the JWT (`iss`)
     #[arg(long, value_name = "NAME")]
     pub(crate) issuer: String,
-    /// Whom it is for (`sub`); `allow: jwt:NAME` accepts them
+    /// Subject of the JWT (`sub`), which `allow: jwt:NAME` matches
     #[arg(long, value_name = "NAME")]
     pub(crate) subject: String,
-    /// The service that accepts it (`aud`); may be repeated
+    /// Audience (`aud`): the service that accepts the JWT; may be repeated
     #[arg(long, value_name = "NAME", required = true)]
     pub(crate) audience: Vec<String>,
-    /// How long it is valid
+    /// Lifetime of the JWT
     #[arg(long = "lifetime", alias = "ttl", value_name = "TIME", default_value = "1h")]
     pub(crate) ttl: Lifetime,
     /// Output file, mode 0600; `-` is standard output
@@ -71,7 +71,7 @@ pub(crate) struct JwtCreate {
 /// `certus jwt verify`.
 #[derive(Args)]
 pub(crate) struct JwtVerify {
-    /// File with the token; `-` reads standard input
+    /// File with the JWT; `-` reads standard input
     #[arg(value_name = "FILE|-")]
     pub(crate) file: PathBuf,
     /// Public keys, as in `bearer.keys`; may be repeated [default: by discovery at the issuer]
@@ -83,13 +83,13 @@ pub(crate) struct JwtVerify {
     /// The longest accepted lifetime
     #[arg(long, value_name = "TIME", default_value_t = defaults::BEARER_LIFETIME_MAX)]
     pub(crate) max_lifetime: Lifetime,
-    /// The length of the longest accepted token
+    /// Size limit of the JWT, in bytes
     #[arg(long, value_name = "NUMBER", default_value_t = defaults::BEARER_BYTES_MAX)]
     pub(crate) max_bytes: usize,
-    /// The issuer that it must have
+    /// Required issuer (`iss`)
     #[arg(long, value_name = "NAME")]
     pub(crate) issuer: String,
-    /// The service that it must be for
+    /// Required audience (`aud`)
     #[arg(long, value_name = "NAME")]
     pub(crate) audience: String,
 }

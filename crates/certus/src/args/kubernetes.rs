@@ -30,20 +30,22 @@ pub(crate) enum KubernetesCommand {
 /// `certus kubernetes manager`.
 #[derive(Args)]
 #[command(
-    after_help = "With data in --data-dir the manager starts, as with `certus manager start`. Without data it
-reads the Secret of --join-secret. If that is empty, pod 0 creates the cluster, and the others
-wait. If it names a cluster, the pod joins, also a pod that has lost its volume. So there is one
-cluster, however many pods start at once.
+    after_help = "If --data-dir has data, the manager starts as with `certus manager start`. Otherwise the pod reads
+the Secret of --join-secret, so that there is one cluster however many pods start at once:
+  - If the Secret is empty, pod 0 creates the cluster, and the other pods wait.
+  - If the Secret names a cluster, the pod joins it. So does a pod that has lost its volume.
 
 Create the Secret once, without data, and keep it as long as the volumes. Its keys:
   cluster, root, managers   name of the cluster, hash of the root's key, and addresses
   founding                  the pod that creates the cluster now
-  request.POD               this pod asks for a token
-  token.POD                 the managers' answer: a token for this pod, valid for an hour
-Who can read or change this Secret can become a manager. So after `certus manager remove POD
---compromised` no pod gets a token, until POD is back with a token of an operator.
+  request.POD               this pod asks for a join token
+  token.POD                 the managers' answer: a join token for this pod, valid for an hour
+Anyone who can read or change this Secret can become a manager. So after `certus manager remove POD
+--compromised`, the managers issue no join token through it until POD has rejoined with a join token
+from an operator.
 
-The other Secret gets the key `token`, with which the first operator logs in within a day:
+The Secret of --operator-secret gets the key `token`: the first operator's join token, valid for a
+day. Log in with it:
   kubectl get secret certus-operator -o jsonpath='{.data.token}' | base64 -d > operator.token
   certus login certus://HOST:PORT --token-file operator.token
 To get another one, for example because the operator's identity was lost:
@@ -67,7 +69,7 @@ pub(crate) struct KubernetesManager {
     /// Secret in which the managers find each other
     #[arg(long, value_name = "NAME", value_parser = object_name)]
     pub(crate) join_secret: String,
-    /// Secret that gets the first operator's token [default: none; `certus cluster operators create` makes operators]
+    /// Secret that gets the first operator's join token [default: none; use `certus cluster operators create`]
     #[arg(long, value_name = "NAME", value_parser = object_name)]
     pub(crate) operator_secret: Option<String>,
     /// Address at which other pods reach this one: its name in a headless Service
@@ -98,11 +100,11 @@ pub(crate) struct KubernetesManager {
     /// as its ClusterTrustBundle
     #[arg(long, value_name = "DOMAIN/NAME", requires = "pod_certificate")]
     pub(crate) pod_signer: Option<SignerName>,
-    /// Service accounts whose pods get such a certificate for POD.NS.pod, and a further name for it, as in
+    /// Service accounts whose pods get such a certificate for POD.NS.pod, and an additional SAN, as in
     /// shop/web=web.shop.svc
     #[arg(long, value_name = "NS/NAME[=DNS]", value_delimiter = ',', requires = "pod_signer")]
     pub(crate) pod_certificate: Vec<AdmittedAccount>,
-    /// Keep a ConfigMap with the pin and the roots in each namespace whose pods are admitted
+    /// Keep a ConfigMap with the root fingerprint and the roots in each namespace whose pods may join
     #[arg(long, value_name = "NAME", value_parser = object_name)]
     pub(crate) publish_roots: Option<String>,
     /// Folder with the pod's service account
@@ -125,9 +127,10 @@ pub(crate) struct KubernetesManager {
   certus/cpu-limit: 500m          the sidecar's resources, or none; also certus/cpu-request,
                                   certus/memory-limit and certus/memory-request
 
-A Service in the input that leads to a served port gets the sidecar's port as its target. A new
-NetworkPolicy closes all ports of such pods but the sidecar's. If the input has policies for them,
-these decide who may call, and their rules get the sidecar's port. Other documents stay as they are.
+If a Service in the input targets a served port, it is changed to target the sidecar's port. A new
+NetworkPolicy closes all ports of such pods except the sidecar's. If the input has NetworkPolicies
+for these pods, they decide who may call, and their rules get the sidecar's port. Other documents
+stay as they are.
 A second run keeps the settings of the first, unless you give others.
 --manager or CERTUS_MANAGER names the managers [default: certus.certus.svc:7443].
 
@@ -141,10 +144,11 @@ pub(crate) struct KubernetesInject {
     /// Image of Certus [env: CERTUS_IMAGE; default: localhost/certus:VERSION]
     #[arg(long, value_name = "IMAGE", env = "CERTUS_IMAGE", hide_env = true, value_parser = NonEmptyStringValueParser::new())]
     pub(crate) image: Option<String>,
-    /// ConfigMap with the key `pin`, in the namespace of each workload [default: certus-root]
+    /// ConfigMap with the root fingerprint in the key `pin`, in the namespace of each workload [default: certus-root]
     #[arg(long, value_name = "NAME", value_parser = object_name)]
     pub(crate) roots: Option<String>,
-    /// Audience of the pods' tokens; spiffe://CLUSTER if several clusters admit pods of this Kubernetes [default: certus]
+    /// Audience of the pods' JWTs; use spiffe://CLUSTER if pods of this Kubernetes cluster join several Certus
+    /// clusters [default: certus]
     #[arg(long, value_name = "AUDIENCE", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) audience: Option<String>,
 }
@@ -156,7 +160,7 @@ fn object_name(text: &str) -> Result<String, String> {
     let is_name = text.starts_with(is_outer) && text.ends_with(is_outer) && text.chars().all(is_known);
     match is_name && text.len() <= 253 {
         true => Ok(text.to_owned()),
-        false => Err("expected small letters, digits, hyphens and dots".to_owned()),
+        false => Err("expected lower-case letters, digits, hyphens and dots".to_owned()),
     }
 }
 

@@ -11,14 +11,14 @@ use clap::{Args, ValueEnum};
 /// `certus login`.
 #[derive(Args)]
 #[command(
-    after_help = "Without options, shows a code and waits until an operator approves it and chooses your grant. With
---sso or --oidc, an admission rule gives the id and the grant. `certus cluster status` shows
-the URL of a cluster.
+    after_help = "Without options, the command shows a code and waits until an operator approves it and chooses your
+permission level. With --sso or --oidc, an OIDC join rule sets your id and permission level. `certus
+cluster status` shows the URL of a cluster.
 
 Examples:
   certus login certus://10.0.0.7:7443#b8ed0c1f5f4a4a3d9a0c7d2b6e1f0a9c
   certus login certus://10.0.0.7:7443#b8ed0c1f5f4a4a3d9a0c7d2b6e1f0a9c --sso
-      with your company account; `certus admit` has the rules
+      with your company account; `certus admit list` shows the join rules
   certus login certus://10.0.0.7:7443#b8ed0c1f5f4a4a3d9a0c7d2b6e1f0a9c --oidc github
       in a CI job, without a secret
   certus login
@@ -26,16 +26,17 @@ Examples:
   certus login certus://10.0.0.9:7443
       after the cluster was restored at another address: you keep your identity
   certus login certus://10.0.0.7:7443 --token-file ci.token
-      without anybody's approval: for machines"
+      with a join token, which needs no approval: for machines"
 )]
 pub(crate) struct Login {
-    /// A manager with the pin of its cluster [default: the cluster that you used last]
+    /// URL of a manager, with the root fingerprint after `#` [default: the cluster that you used last]
     #[arg(value_name = "certus://HOST:PORT#PIN")]
     pub(crate) url: Option<String>,
-    /// Pin of the cluster, if the URL has none
+    /// Root fingerprint of the cluster, if the URL has none
     #[arg(long, value_name = "HEX")]
     pub(crate) pin: Option<Pin>,
-    /// File with a join token for a client; `-` reads standard input [env, if no pin is given: CERTUS_TOKEN]
+    /// File with a join token for a client; `-` reads standard input [env, if no root fingerprint is given:
+    /// CERTUS_TOKEN]
     #[arg(long, value_name = "FILE|-")]
     pub(crate) token_file: Option<PathBuf>,
     /// Log in with your company account, in the browser
@@ -44,16 +45,17 @@ pub(crate) struct Login {
     /// With --sso: show a code, for a browser on another device
     #[arg(long, requires = "sso")]
     pub(crate) no_browser: bool,
-    /// Log in with a token from file:PATH, env:NAME, command:LINE, github, gcp or azure. Later commands renew with it
+    /// Log in with a JWT from file:PATH, env:NAME, command:LINE, github, gcp or azure. Later commands renew from
+    /// the same source
     #[arg(long, group = "by_rule", value_name = "SOURCE", value_parser = SourceParser, conflicts_with_all = ["token_file", "id"])]
     pub(crate) oidc: Option<TokenSource>,
-    /// Audience of the tokens to request [default: spiffe://CLUSTER]
+    /// Audience of the JWTs to request [default: spiffe://CLUSTER]
     #[arg(long, value_name = "AUDIENCE", requires = "oidc", conflicts_with = "sso")]
     pub(crate) oidc_audience: Option<String>,
-    /// The admission rule, if several match
+    /// The OIDC join rule to use, if several match
     #[arg(long, value_name = "NAME", requires = "by_rule")]
     pub(crate) rule: Option<NodeId>,
-    /// Your id in the cluster [default: that of the token, or cli-USER-MACHINE]
+    /// Your id in the cluster [default: the id in the join token, or cli-USER-MACHINE]
     #[arg(long, value_name = "ID")]
     pub(crate) id: Option<NodeId>,
     /// Replace this user's identity
@@ -64,20 +66,20 @@ pub(crate) struct Login {
 /// `certus approve`.
 #[derive(Args)]
 #[command(
-    after_help = "Compare the key with the one that the other terminal shows: somebody else may have talked you
-into approving a stranger's request.
+    after_help = "An attacker may try to talk you into approving their request. So compare the key hash with the one
+that the requester's terminal shows.
 
 Examples:
   certus approve
-      lists who waits
+      lists the pending requests
   certus approve KMXP-TFRT
-      a person or machine may read from now on; a worker joins
+      a worker joins; an operator gets the permission level read
   certus approve KMXP-TFRT --grant operate --key 3f9a --yes
   certus approve web-1
-      a node that was off for too long
+      a node that was offline for too long to renew
   certus approve KMXP-TFRT --refuse
   certus approve --restored
-      after a restore: shows what nodes know, records it, and lets rules and accounts admit again
+      after a restore: shows and records what nodes report, and reactivates rules and ACME accounts
   certus approve --restored ann --grant admin --key 3f9a
       an operator whose certificate is from after the backup"
 )]
@@ -86,10 +88,10 @@ pub(crate) struct Approve {
     /// The code that the machine shows, or the id that it asks for: ID or ROLE/ID
     #[arg(value_name = "CODE|ID")]
     pub(crate) name: Option<String>,
-    /// What a person may do [default: read, or as before for an operator who proves the last key]
+    /// Permission level of an operator [default: read, or the previous level if the operator still has the last key]
     #[arg(long, value_name = "GRANT", requires = "name")]
     pub(crate) grant: Option<GrantWord>,
-    /// The beginning of the key, as the other terminal shows it
+    /// Prefix of the key hash, as the requester's terminal shows it
     #[arg(long, value_name = "HEX", requires = "name")]
     pub(crate) key: Option<String>,
     /// Refuse the request
@@ -98,11 +100,12 @@ pub(crate) struct Approve {
     /// Do not ask for confirmation; more than `read` also needs --key
     #[arg(long, requires = "subject")]
     pub(crate) yes: bool,
-    /// Approve a restore, and record what only nodes know; with an id or a serial, record only that certificate. Needs an admin
+    /// Approve a restore, and record what nodes report from after the backup; with an id or a serial, record only
+    /// that certificate. Needs the permission level admin
     #[arg(long, conflicts_with = "refuse")]
     pub(crate) restored: bool,
-    /// Distrust an issuer from after the backup, by the beginning of its key hash, or those of a lost manager whose list lacks
-    /// a revocation, by its id. Repeat the option for each
+    /// Distrust intermediate CAs: a prefix of the key hash of one that is newer than the backup, or the id of a
+    /// lost manager whose CRL lacks a revocation; may be repeated
     #[arg(long, value_name = "ISSUER|ID", requires = "restored", conflicts_with = "name")]
     pub(crate) distrust: Vec<String>,
     /// Show what --restored would record, and change nothing
@@ -115,9 +118,9 @@ pub(crate) struct Approve {
 pub(crate) enum GrantWord {
     /// See everything, change nothing
     Read,
-    /// Admit workers, renew and revoke
+    /// Enrol workers, renew and revoke
     Operate,
-    /// Everything, also operators and managers
+    /// Everything, including changes to operators and managers
     Admin,
 }
 

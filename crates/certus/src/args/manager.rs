@@ -23,7 +23,7 @@ pub(crate) enum ManagerCommand {
   certus manager list
   certus manager list --json")]
     List,
-    /// Give a vote to a manager that only follows the log
+    /// Promote a learner, which only replicates the log, to a voting manager
     #[command(after_help = "`certus node promote` is the same. A joined manager gets a vote automatically
 when it has the whole log; use this for one that joined with --learner.
 
@@ -34,7 +34,7 @@ Examples:
         #[arg(value_name = "ID")]
         id: String,
     },
-    /// Remove a manager from the cluster; its issuers retire
+    /// Remove a manager from the cluster, and retire its intermediate CAs
     Remove(Remove),
     /// Let the manager on this machine leave the cluster, while it runs
     #[command(after_help = "Run it as the manager's user on the manager's machine.
@@ -49,18 +49,18 @@ Examples:
         #[arg(long)]
         dry_run: bool,
     },
-    /// Let an operator read the records of the manager on this machine while it has no majority
+    /// Let an operator read from the manager on this machine while it has no quorum
     AllowReads(AllowReads),
 }
 
 /// `certus manager allow-reads`.
 #[derive(Args)]
 #[command(
-    after_help = "A manager without a majority cannot know whether the others have removed an operator, so it
-shows its records to nobody. Name only an operator whose access you know to be intact. She then
-gets the full status, lists, most dry runs and the dashboard from it, and can change nothing.
+    after_help = "A manager without a quorum cannot know whether the others have removed an operator, so it refuses
+all reads. Name only an operator who you know has not been removed. She can then use the full
+status, lists, most dry runs and the dashboard on this manager, but can change nothing.
 
-The permission also ends when the manager reaches a leader, hears of her removal, or restarts.
+The permission also ends when the manager reaches a leader, learns of her removal, or restarts.
 Run it as the manager's user on the manager's machine.
 
 Examples:
@@ -83,9 +83,10 @@ pub(crate) struct AllowReads {
 
 /// `certus manager join`.
 #[derive(Args)]
-#[command(after_help = "The new manager creates its own key and its own issuer, receives the cluster's keys
-encrypted, copies the log, and then gets a vote. It runs until ctrl-c; `certus manager start
---data-dir m2` starts it again, without a token.
+#[command(
+    after_help = "The new manager creates its own key and intermediate CA, receives the cluster's keys encrypted,
+copies the log, and then gets a vote. It runs until ctrl-c; `certus manager start --data-dir m2`
+starts it again, without a join token.
 
 A cluster of two managers stops if either one fails: add a third.
 
@@ -97,15 +98,16 @@ Examples:
   certus manager join --manager 10.0.0.7:7443 --token-file - --id m3 --listen 0.0.0.0:7443 \\
       --advertise m3.internal:7443
   certus manager join --learner …
-      copies the log and signs, but has no vote until `certus manager promote`")]
+      copies the log and signs, but has no vote until `certus manager promote`"
+)]
 pub(crate) struct Join {
-    /// File with the token; `-` reads standard input [env: CERTUS_TOKEN; default: prompt]
+    /// File with the join token; `-` reads standard input [env: CERTUS_TOKEN; default: prompt]
     #[arg(long, value_name = "FILE|-", conflicts_with = "token")]
     pub(crate) token_file: Option<PathBuf>,
-    /// The token itself; other users of this machine can see it in the process list
+    /// The join token itself; other users of this machine can see it in the process list
     #[arg(long, value_name = "TOKEN")]
     pub(crate) token: Option<String>,
-    /// Id of the manager, which must be the one in the token [default: the host name]
+    /// Id of the manager, which must match the id in the join token [default: the host name]
     #[arg(long, visible_alias = "name", value_name = "ID")]
     pub(crate) id: Option<NodeId>,
     /// The manager's data directory [default: $CERTUS_HOME/manager]
@@ -117,14 +119,15 @@ pub(crate) struct Join {
     /// Address at which other machines reach it [default: the listen address, or the host name]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: Option<String>,
-    /// Follow the log without a vote
+    /// Join as a learner: replicate the log without a vote
     #[arg(long)]
     pub(crate) learner: bool,
-    /// Key type of its issuer: p256, p384, ed25519, rsa2048, rsa3072, rsa4096 [default: that of the other
+    /// Key type of its intermediate CA: p256, p384, ed25519, rsa2048, rsa3072, rsa4096 [default: that of the other
     /// manager]
     #[arg(long, value_name = "TYPE")]
     pub(crate) key_type: Option<KeyType>,
-    /// PKCS#11 token in which the manager generates its issuers' keys; `object` begins their labels
+    /// PKCS#11 token in which the manager generates the keys of its intermediate CAs; `object` is the prefix of
+    /// their labels
     #[arg(long, value_name = "URI", env = "CERTUS_ISSUER_KEY", hide_env_values = true)]
     pub(crate) issuer_key: Option<KeyPlace>,
     /// Encrypt the cluster key with an unlock key, which is printed once and needed after every restart
@@ -151,12 +154,12 @@ pub(crate) struct Join {
 /// `certus manager remove`.
 #[derive(Args)]
 #[command(
-    after_help = "All nodes reject the manager at once, and nodes with certificates from it renew at the
-others. It does not have to run; if it runs, prefer `certus manager leave` on its machine.
+    after_help = "All nodes reject the manager at once. Nodes whose certificates it signed renew with the other
+managers. The manager need not be running; if it is, prefer `certus manager leave` on its machine.
 
-If somebody else may have the manager's keys, use --compromised, also for a manager that was
-removed before. Then its issuers are distrusted at once, all tokens are closed, all ACME accounts
-are suspended, and all operators except you are revoked. Another manager must run.
+If an attacker may have the manager's keys, use --compromised, even if the manager was removed
+earlier. Another manager must be running. The command then distrusts the manager's intermediate CAs
+at once, revokes all join tokens, suspends all ACME accounts, and revokes all operators except you.
 
 Examples:
   certus manager remove m2
@@ -164,16 +167,16 @@ Examples:
   certus manager remove m2 --dry-run
       shows who is affected
   certus manager remove m2 --compromised --yes
-      its keys may be stolen"
+      an attacker may have its keys"
 )]
 pub(crate) struct Remove {
     /// Id of the manager, as `certus manager list` shows it
     #[arg(value_name = "ID")]
     pub(crate) id: String,
-    /// Its keys may be stolen: revoke everything that it could have created
+    /// Its keys may be compromised: revoke everything that it could have created
     #[arg(long, alias = "emergency")]
     pub(crate) compromised: bool,
-    /// It is on no record, because it joined after the backup that was restored
+    /// The manager is not in the database, because it joined after the backup that was restored
     #[arg(long, requires = "compromised")]
     pub(crate) unrecorded: bool,
     /// Do not ask for confirmation

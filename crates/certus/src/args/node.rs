@@ -18,7 +18,7 @@ pub(crate) enum NodeCommand {
     Unlock(Unlock),
     /// List the nodes of the cluster
     List(ListNodes),
-    /// Show all that is on record about a node
+    /// Show everything that the cluster knows about a node
     #[command(after_help = "Examples:
   certus node info web-1
   certus node info manager/m1 --json")]
@@ -30,19 +30,21 @@ pub(crate) enum NodeCommand {
     },
     /// Remove a node from the cluster: revoke all its certificates, and block its id
     Remove(RemoveNode),
-    /// Show the failed handshakes and streams of a node: of any by its id, or of the one on this machine
+    /// Show the failed handshakes and streams of a node: any node by its id, or the node on this machine
     #[command(after_help = "Examples:
   certus node failures web-1
       from its report to the managers: the last failure of each kind, and their number
   certus node failures --data-dir /var/lib/certus
   certus node failures --data-dir w1 --json")]
     Failures(Failures),
-    /// Show the security events of a node on this machine: refused callers, cut connections and others
-    #[command(after_help = "Reads DATA_DIR/audit.jsonl, with one JSON object a line; the node need not run.
+    /// Show the security events of a node on this machine, such as refused callers and terminated connections
+    #[command(
+        after_help = "Reads DATA_DIR/audit.jsonl, with one JSON object per line; the node need not run.
 
 Examples:
   certus node audit --data-dir /var/lib/certus/worker
-  certus node audit --last 1000 --json | jq '.events[] | select(.code == \"CT-1108\")'")]
+  certus node audit --last 1000 --json | jq '.events[] | select(.code == \"CT-1108\")'"
+    )]
     Audit(Audit),
     /// Show the live connections of a node on this machine
     #[command(after_help = "Examples:
@@ -97,7 +99,7 @@ pub(crate) struct ListNodes {
     /// Only nodes that are not revoked
     #[arg(long)]
     pub(crate) active: bool,
-    /// Also workers that the cluster has forgotten: certus cluster set --forget-after
+    /// Also list workers that were deleted after their expiry: certus cluster set --forget-after
     #[arg(long)]
     pub(crate) all: bool,
     /// Only nodes that are connected to a manager
@@ -125,9 +127,9 @@ fn node_state(text: &str) -> Result<NodeState, String> {
 /// `certus node remove`.
 #[derive(Args)]
 #[command(
-    after_help = "All certificates of the node are revoked in one step. Connected nodes reject it and cut its
-connections, it can neither renew nor join again with this id, and it stops when it learns of the
-removal. Its record is kept. To remove a manager, use `certus manager remove`.
+    after_help = "All certificates of the node are revoked in one step. Connected nodes reject it and terminate its
+connections. The node can neither renew nor join again with this id, and stops when it learns of the
+removal. It stays in the database. To remove a manager, use `certus manager remove`.
 
 Examples:
   certus node remove web-2
@@ -141,7 +143,7 @@ pub(crate) struct RemoveNode {
     /// Node id, or ROLE/ID
     #[arg(value_name = "NODE", required_unless_present = "expired")]
     pub(crate) id: Option<String>,
-    /// Instead of one node: all workers that are not connected and whose certificate expired this long ago
+    /// Instead of one node: all workers that are not connected and whose certificate expired at least this long ago
     #[arg(long, value_name = "TIME", conflicts_with_all = ["id", "wait"])]
     pub(crate) expired: Option<Lifetime>,
     /// Reason of the revocation
@@ -184,7 +186,7 @@ pub(crate) struct Failures {
 pub(crate) struct Audit {
     #[command(flatten)]
     pub(crate) node: LocalNode,
-    /// Show this many events, the newest
+    /// Show the newest N events
     #[arg(long, value_name = "N", default_value_t = 50)]
     pub(crate) last: usize,
 }
@@ -205,10 +207,10 @@ pub(crate) struct Shadow {
 /// Ports that other machines can reach.
 #[derive(Args, Clone, Copy)]
 pub(crate) struct HealthPort {
-    /// Allow another address than loopback for --metrics-listen; HTTP does not encrypt the metrics
+    /// Allow --metrics-listen on an address other than loopback; the metrics are not encrypted
     #[arg(long, requires = "metrics_listen")]
     pub(crate) metrics_open: bool,
-    /// Serve /health and /ready over HTTP without reasons, on any address, for probes
+    /// Serve /health and /ready over HTTP for probes, on any address; the answers contain no details
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) health_listen: Option<std::net::SocketAddr>,
 }

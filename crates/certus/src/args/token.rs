@@ -12,19 +12,19 @@ use super::login::GrantWord;
 /// The commands of `certus token`.
 #[derive(Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Create a token, and print it on standard output
+    /// Create a join token, or EAB credentials for ACME clients, on standard output
     #[command(alias = "new")]
     Create(Create),
-    /// Change what a token gives to its nodes or ACME accounts, from their next renewal on
+    /// Change a token's settings; its nodes or ACME accounts get them at their next renewal
     Set(SetToken),
-    /// List the tokens
+    /// List the join tokens and EAB credentials
     #[command(after_help = "Examples:
   certus token list
   certus token list --state ok --role worker
-      those that can still admit a worker
+      those with which a worker can still join
   certus token list --json")]
     List(ListTokens),
-    /// Revoke a token; nodes that joined with it stay, ACME accounts end
+    /// Revoke a join token or EAB credentials; nodes that joined stay valid, but ACME accounts are deactivated
     #[command(after_help = "Examples:
   certus token revoke 3f09c1a2b4d5")]
     Revoke {
@@ -55,71 +55,81 @@ pub(crate) struct ListTokens {
 pub(crate) enum TokenRole {
     Worker,
     Manager,
-    /// An operator, or a program that operates the cluster
+    /// An operator, or an application that operates the cluster
     Client,
 }
 
 /// `certus token create`.
 #[derive(Args)]
-#[command(after_help = "Examples:
+#[command(
+    after_help = "--lifetime is how long the token can be used, and --leaf-lifetime how long each certificate is
+valid. Neither limits a worker's access, because the worker keeps renewing its certificate. To end
+that access, use `certus node remove`.
+
+Examples:
   certus token create > web-1.token
       one worker can join
   certus token create --role worker --id web-1 --san web-1.internal --san 10.0.0.21
-      only web-1 can join, with these names in its certificate
+      only web-1 can join, with these SANs in its certificate
   certus token create --role worker --uses 50 --lifetime 2h
       for many nodes at once
   certus token create --role worker --id web-1 --replace
-      a re-installed web-1 can join again, with a new key and the same names
+      a re-installed web-1 can join again, with a new key and the same SANs
   certus token create --uses 1000 --lifetime 30d --leaf-lifetime 1d --forget-after 1d
-      for machines that exist for hours: they leave the lists by themselves
+      for short-lived machines: they are removed automatically
   certus token create --role manager --id m2 > m2.token
       for `certus manager join`
   certus token create --role client --id ci --grant operate > ci.token
       for `certus login --token-file`
   certus token create --service --san '*.apps.internal'
-      for certbot, Caddy, cert-manager and others: prints what to enter there
+      prints the directory URL and EAB credentials for certbot, Caddy, cert-manager and others
   certus token create --service --secret-url --san '*.printers.internal' --san 10.0.8.0/24
-      for appliances and acme-tiny, which take only a directory URL")]
+      for appliances and acme-tiny, which take only a directory URL"
+)]
 pub(crate) struct Create {
     /// Role of the node that joins
     #[arg(long, default_value = "worker")]
     pub(crate) role: TokenRole,
-    /// For external clients: they get certificates for the names in --san over ACME
+    /// Create EAB credentials instead of a join token: ACME clients get application certificates for the SANs in --san
     #[arg(long, requires = "san", conflicts_with_all = ["role", "id", "grant", "replace"])]
     pub(crate) service: bool,
-    /// With --service: issue without challenges, because managers cannot reach the services
+    /// With --service: issue without ACME challenges, for clients that the managers cannot reach
     #[arg(long, requires = "service")]
     pub(crate) proven: bool,
-    /// With --service: give a secret directory URL instead of a key, for clients without external account binding
+    /// With --service: print a secret directory URL instead of EAB credentials, for ACME clients that do not
+    /// support EAB
     #[arg(long, requires = "service", conflicts_with_all = ["role", "id", "grant", "replace"])]
     pub(crate) secret_url: bool,
-    /// With --service: the token does not expire
+    /// With --service: the EAB credentials do not expire
     #[arg(long, requires = "service", conflicts_with_all = ["role", "id", "grant", "replace", "ttl"])]
     pub(crate) until_revoked: bool,
     /// The only id that can join [default: any free id]
     #[arg(long, visible_alias = "name", value_name = "ID")]
     pub(crate) id: Option<NodeId>,
-    /// DNS name or IP address for the certificate, with --service also a range as 10.0.0.0/24; may be repeated
+    /// DNS or IP SAN of the certificate; with --service also a range such as 10.0.0.0/24; may be repeated
     #[arg(long, value_name = "NAME|IP", value_delimiter = ',')]
     pub(crate) san: Vec<TokenName>,
-    /// How long the token is valid [default: 1d; with --secret-url, until it is revoked]
+    /// How long the token itself can be used; for the certificates, see --leaf-lifetime [default: 1d; with
+    /// --secret-url, until it is revoked]
     #[arg(long = "lifetime", alias = "ttl", value_name = "TIME")]
     pub(crate) ttl: Option<Lifetime>,
     /// How many nodes can join with it, or how many ACME accounts can be created [default: 1; with --secret-url or
     /// --until-revoked, 100000]
     #[arg(long, value_name = "N")]
     pub(crate) uses: Option<u32>,
-    /// With --role client: what it may do [default: read; with --replace, the grant of an operator who is not revoked]
+    /// With --role client: the permission level [default: read; with --replace, the operator's current level unless
+    /// revoked]
     #[arg(long, value_name = "GRANT")]
     pub(crate) grant: Option<GrantWord>,
-    /// Let a node join with an id that exists or is blocked; that join revokes the former key, and ends the block. The
-    /// node keeps its names and terms, unless you give others
+    /// Let a node join with an id that exists or is blocked. That join revokes the previous key and removes the
+    /// block. The node keeps its SANs and token settings, unless you give others
     #[arg(long, requires = "id")]
     pub(crate) replace: bool,
-    /// With --replace: only a node whose JWT has exactly this claim `sub` may take the id, by its rule. No secret is printed
+    /// With --replace: only a node whose JWT has exactly this `sub` claim may take the id, through its join rule.
+    /// No secret is printed
     #[arg(long, value_name = "TEXT", requires_all = ["replace", "issuer"], conflicts_with_all = ["service", "san", "grant", "leaf_lifetime", "forget_after"], allow_hyphen_values = true)]
     pub(crate) subject: Option<String>,
-    /// With --subject: its issuer, as in `certus admit list`; for pods, `kubernetes`
+    /// With --subject: the identity provider, as in `certus admit list`; for pods, `kubernetes`
     #[arg(long, value_name = "URL", requires = "subject", conflicts_with = "service")]
     pub(crate) issuer: Option<String>,
     #[command(flatten)]
@@ -128,12 +138,13 @@ pub(crate) struct Create {
 
 /// `certus token set`.
 #[derive(Args)]
-#[command(after_help = "It also works after the token has expired or is used up. `certus node info NODE` shows the token of a node.
+#[command(after_help = "It also works after the token has expired or is used up. `certus node info NODE` shows the token
+with which a node joined.
 
 Examples:
   certus token set 3f09c1a2b4d5 --leaf-lifetime 1d --forget-after 7d
   certus token set 3f09c1a2b4d5 --san db.internal --remove-san db-old.internal
-      revokes the certificates that its workers keep for programs with db-old.internal
+      also revokes the application certificates for db-old.internal that its workers deliver
   certus token set 3f09c1a2b4d5 --profile short
       its ACME accounts can order only this profile
   certus token set 3f09c1a2b4d5 --leaf-lifetime default --profile all
@@ -144,10 +155,10 @@ pub(crate) struct SetToken {
     /// Id of the token, as `certus token list` shows it
     #[arg(value_name = "ID")]
     pub(crate) id: TokenId,
-    /// Add this DNS name or IP address, for services also a range as 10.0.0.0/24; may be repeated
+    /// Add this DNS or IP SAN; for ACME clients also a range such as 10.0.0.0/24; may be repeated
     #[arg(long, alias = "add-san", value_name = "NAME|IP", value_delimiter = ',')]
     pub(crate) san: Vec<TokenName>,
-    /// Remove this DNS name, IP address or range; may be repeated
+    /// Remove this SAN or range; may be repeated
     #[arg(long, value_name = "NAME|IP", value_delimiter = ',')]
     pub(crate) remove_san: Vec<TokenName>,
     #[command(flatten)]
@@ -157,10 +168,11 @@ pub(crate) struct SetToken {
 /// The terms of a token.
 #[derive(Args)]
 pub(crate) struct TokenTerms {
-    /// Lifetime of its holders' certificates, instead of the cluster's; a longer one needs the grant admin
+    /// Lifetime of the certificates issued through this token, instead of the cluster's; a longer one needs the
+    /// permission level admin
     #[arg(long, value_name = "TIME|default")]
     pub(crate) leaf_lifetime: Option<OrDefault>,
-    /// For workers: how long after its expiry each is removed, instead of the cluster's setting
+    /// How long after its certificate expires a worker is removed, instead of the cluster's setting
     #[arg(long, value_name = "TIME|default")]
     pub(crate) forget_after: Option<OrDefault>,
     /// For ACME accounts: the only profiles that they may order; may be repeated [default for a new token: server, short]

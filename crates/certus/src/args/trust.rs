@@ -7,10 +7,10 @@ use clap::{Args, Subcommand, ValueEnum};
 /// The commands of `certus trust`.
 #[derive(Subcommand)]
 pub(crate) enum TrustCommand {
-    /// Let the programs of this machine trust a root
+    /// Add a root to the trust stores of this machine
     #[command(
-        after_help = "Without FILE it takes the CA in the current directory or in certs/, else the root of this
-user's cluster. Programs that run must be started again.
+        after_help = "Without FILE, the command uses the CA in the current directory or in certs/, or else the root of
+this user's cluster. Restart running applications afterwards.
 
 Examples:
   certus trust install
@@ -39,7 +39,7 @@ pub(crate) struct TrustArgs {
     /// Only these trust stores [default: all that exist]
     #[arg(long, value_name = "STORE", value_delimiter = ',')]
     pub(crate) store: Vec<TrustStoreName>,
-    /// Change the system below this directory, such as an image; only its system store
+    /// Change the system trust store below this directory, such as a mounted image; no other store is changed
     #[arg(long, value_name = "DIR")]
     pub(crate) sysroot: Option<PathBuf>,
 }
@@ -47,7 +47,7 @@ pub(crate) struct TrustArgs {
 /// A kind of trust store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum TrustStoreName {
-    /// The system's, which most programs read
+    /// The system's, which most applications read
     System,
     /// Chrome's and Firefox's, of this user
     Nss,

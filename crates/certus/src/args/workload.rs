@@ -10,20 +10,21 @@ pub(crate) enum WorkloadCommand {
     Allow(AllowWorkload),
     /// Remove rules of a workload, and revoke its certificates on those workers
     Forbid(ForbidWorkload),
-    /// List the rules, and the workers that have a certificate by each
+    /// List the rules, and the workers that have a certificate through each
     #[command(after_help = "Examples:
   certus workload list
   certus workload list --json")]
     List,
-    /// Let rules give certificates again that were suspended after a compromise
+    /// Reactivate workload rules that were suspended after a compromise
     #[command(
-        after_help = "An intruder may have created any rule. `certus workload forbid` removes those that are not yours.
+        after_help = "An attacker may have created any rule. Remove those that you do not recognise with `certus workload
+forbid`.
 
 Examples:
   certus workload confirm --unchanged-since 2026-11-20T08:00:00Z"
     )]
     Confirm {
-        /// All rules that were neither created nor changed at this time or later; `3d` means three days ago
+        /// All rules that were last created or changed before this time; `3d` means three days ago
         #[arg(long, value_name = "TIME", value_parser = super::acme::time_or_age)]
         unchanged_since: UnixTime,
         #[command(flatten)]

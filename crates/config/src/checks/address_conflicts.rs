@@ -39,7 +39,7 @@ impl Reader<'_> {
             };
             if let Some(other) = conflicts.into_iter().find_map(|host| used.get(&(is_udp, port, host))) {
                 return Err(self
-                    .error_at(raw, "two listen on the same address")
+                    .error_at(raw, "two listeners or peers listen on the same address")
                     .compared(format!("{address} free"), format!("{other} is there")));
             }
             for host in marks {

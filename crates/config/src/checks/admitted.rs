@@ -67,9 +67,9 @@ fn describe(allow: &Allow, listener: &ListenerSpec) -> String {
     };
     match allow {
         Allow::Anyone if asks_for_certificates(listener) => "callers with any trusted certificate".to_owned(),
-        Allow::Anyone if listener.e2e == E2e::Never => "everybody, without any proof".to_owned(),
-        Allow::Anyone => "every agent, also one with a key that it has just made".to_owned(),
-        Allow::Plaintext => "plaintext callers, without any proof".to_owned(),
+        Allow::Anyone if listener.e2e == E2e::Never => "everybody, without authentication".to_owned(),
+        Allow::Anyone => "every agent, even one with a newly generated key".to_owned(),
+        Allow::Plaintext => "plaintext callers, without authentication".to_owned(),
         Allow::CommonName(name) => format!("callers with a certificate for the common name {name}"),
         Allow::Agent(id) => format!("the agent {id}"),
         Allow::Bearer(subject) if subject == "*" => format!("{}, for any subject", with_token(listener)),
@@ -117,6 +117,7 @@ fn kinds(negated: &Allow, listener: &ListenerSpec) -> Vec<String> {
 }
 
 fn with_token(listener: &ListenerSpec) -> String {
-    let of = listener.bearer.as_ref().map(|bearer| format!(" of {} to {}", bearer.issuer, bearer.audience));
-    format!("callers with a token{}", of.unwrap_or_default())
+    let of =
+        listener.bearer.as_ref().map(|bearer| format!(" from {} for {}", bearer.issuer, bearer.audience));
+    format!("callers with a JWT{}", of.unwrap_or_default())
 }

@@ -130,7 +130,7 @@ impl Reader<'_> {
         if let Some(crl) = file.crl.as_ref().filter(|_| is_crl_unused) {
             let error = self.error_at(crl, "crl: has no effect, because no listener and no peer uses it");
             return Err(
-                error.hint("it needs a `ca`, and a listener with mtls: true or a peer with strict: true")
+                error.hint("`crl` needs a `ca`, and a listener with mtls: true or a peer with strict: true")
             );
         }
         match &file.required_sans {
@@ -147,7 +147,7 @@ impl Reader<'_> {
         match keys.own.and_then(|own| own.crl_outdated.as_ref()) {
             Some(raw) if self.unless_off(keys.get(|tls| &tls.crl))?.is_none() => {
                 let error = self.error_at(raw, "crl_outdated: has no effect without `crl`");
-                Err(error.hint("name the file with the revocation lists in `crl`, or remove the key"))
+                Err(error.hint("name the file with the CRLs in `crl`, or remove the key"))
             }
             _ => Ok(()),
         }

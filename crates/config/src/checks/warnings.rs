@@ -66,8 +66,8 @@ fn allow_warnings(listener: &ListenerSpec, warnings: &mut Vec<String>) {
         && listener.allow.conditions().contains(&&Allow::Anyone)
     {
         warnings.push(format!(
-            "listener {name}: with `bearer`, `any` means every valid token. Write jwt:* for that, and agent:ID for each \
-             agent that needs no token"
+            "listener {name}: with `bearer`, `any` means every valid JWT. Write jwt:* for that, and agent:ID for each \
+             agent that needs no JWT"
         ));
     }
     let subject = if admitted(listener).is_empty() { " refuses all callers" } else { "" };
@@ -93,8 +93,9 @@ fn allow_warnings(listener: &ListenerSpec, warnings: &mut Vec<String>) {
             if conditions.contains(&Allow::Anyone) && conditions.iter().any(excludes_identities));
     if is_alone && asks_for_certificates(listener) {
         warnings.push(format!(
-            "listener {name}: `not` of a SPIFFE ID admits no certificate of another origin. Write \
-             {{all: [spiffe://CLUSTER/*, not: …]}} to say so, and dns:, uri: or key: for each other caller"
+            "listener {name}: `not` with a SPIFFE ID allows no certificate of another origin, such as one without a \
+             SPIFFE ID. Write {{all: [spiffe://CLUSTER/*, not: …]}} to say so, \
+             and dns:, uri: or key: for each other caller"
         ));
     }
 }

@@ -19,7 +19,9 @@ impl Reader<'_> {
     pub(super) fn acme(&self, tls: Option<&RawTls>) -> Result<Option<AcmeSpec>, Diagnostic> {
         let Some((tls, raw)) = tls.and_then(|tls| Some((tls, tls.acme.as_ref()?))) else { return Ok(None) };
         if let Some(cert) = &tls.cert {
-            return Err(self.error_at(cert, "cert: the certificate is already that of `acme`"));
+            return Err(
+                self.error_at(cert, "cert: cannot be combined with `acme`, which provides the certificate")
+            );
         }
         let directory = self.value(&raw.directory)?.text;
         if !directory.starts_with("https://") {
@@ -80,7 +82,7 @@ impl Reader<'_> {
             return match (word, &raw.dns_hook) {
                 (ChallengeType::Dns01, None) => Ok(AcmeChallenge::Dns01Update(update)),
                 (ChallengeType::Dns01, Some(hook)) => {
-                    Err(self.error_at(hook, "dns_hook: dns_server sets the records"))
+                    Err(self.error_at(hook, "dns_hook: not used, because dns_server sets the records"))
                 }
                 _ => Err(self.error_at_key(raw.dns_server.as_ref(), "dns_server: only dns-01 sets records")),
             };

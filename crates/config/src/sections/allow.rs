@@ -32,7 +32,7 @@ impl Reader<'_> {
             Branch::Map(pairs) => match &pairs[..] {
                 [(operator, operand)] => self.combined(operator, operand, depth),
                 _ => Err(self
-                    .error_at(tree, "allow: not one condition")
+                    .error_at(tree, "allow: a map must have exactly one key")
                     .compared("one of all, any, not", format!("{} keys", pairs.len()))),
             },
         }

@@ -74,17 +74,17 @@ impl Reader<'_> {
         let Some(bearer) = &raw.bearer else {
             let tree = raw.allow.as_ref().filter(|_| spec.allow.mentions_bearers());
             return tree.map_or(Ok(()), |tree| {
-                let error = self.error_at(tree, "allow: jwt, but this listener accepts no tokens");
+                let error = self.error_at(tree, "allow: jwt, but this listener accepts no bearer tokens");
                 Err(error.hint("bearer: {keys: DIR, issuer: NAME, audience: NAME}"))
             });
         };
         if matches!(spec.transport, Transport::Tcp | Transport::Postgres) {
-            let error = self.error_at(&bearer.issuer, "bearer: a tcp connection has no place for a token");
+            let error = self.error_at(&bearer.issuer, "bearer: a tcp connection cannot carry a bearer token");
             return Err(error.compared("transport: h2, ws or quic", spec.transport));
         }
         if spec.plaintext || spec.tls.mtls != Mtls::Off {
-            let error =
-                self.error_at(&bearer.issuer, "bearer: callers show a token instead of a certificate");
+            let error = self
+                .error_at(&bearer.issuer, "bearer: callers present a bearer token instead of a certificate");
             return Err(error.compared("mtls: false", tls_keys(spec.plaintext, &spec.tls)));
         }
         Ok(())

@@ -66,8 +66,8 @@ impl Reader<'_> {
         spec.also = raw.also.as_ref().map_or(Ok(Vec::new()), |also| self.formats(also))?;
         spec.password_file = raw.password_file.as_ref().map(|file| self.path_of(file)).transpose()?;
         if spec.password_file.is_some() && spec.also.iter().all(|format| *format == Format::Pem) {
-            let why =
-                self.error_at_key(raw.password_file.as_ref(), "password_file: no file here has a password");
+            let why = self
+                .error_at_key(raw.password_file.as_ref(), "password_file: this entry writes no PKCS#12 file");
             return Err(why.hint("also: [pkcs12, truststore]"));
         }
         spec.has_crl = self.flag("crl", raw.crl.as_ref(), spec.has_crl)?;

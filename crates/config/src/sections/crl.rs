@@ -86,7 +86,9 @@ impl Reader<'_> {
 
     fn without_effect(&self, raw: &crate::value::Text, verifies: bool) -> Diagnostic {
         match verifies {
-            true => self.error_at(raw, "crl: needs a ca: the managers send the revocations of the cluster"),
+            true => {
+                self.error_at(raw, "crl: needs a ca: the cluster's own revocations come from the managers")
+            }
             false => self
                 .error_at(raw, "crl: has no effect, because no certificate is verified here")
                 .hint("mtls: true for a listener, strict: true for a peer"),

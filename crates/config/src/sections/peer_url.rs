@@ -19,7 +19,9 @@ impl Reader<'_> {
             error
         })?;
         if let Some(url) = url.as_ref().filter(|url| url.pin.is_some()) {
-            return Err(self.error_at(&raw.address, "address: only managers have a pin").fact("url", url));
+            return Err(self
+                .error_at(&raw.address, "address: only a manager's URL has a root fingerprint")
+                .fact("url", url));
         }
         Ok(url)
     }
@@ -39,7 +41,7 @@ impl Reader<'_> {
                 host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
             if !is_local && !spec.plaintext {
                 let error = self.error_at(&raw.address, "address: plaintext to another machine");
-                return Err(error.hint("plaintext: true, if others may read along"));
+                return Err(error.hint("plaintext: true, if unencrypted traffic is acceptable"));
             }
             if raw.tls.is_some() {
                 return Err(

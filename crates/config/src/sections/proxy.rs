@@ -156,16 +156,17 @@ impl Reader<'_> {
         if spec.bearer.is_some() || spec.bearer_file.is_some() {
             let raw = raw.bearer_file.as_ref().unwrap_or(&raw.address);
             if matches!(transport, Transport::Tcp | Transport::Postgres) {
-                let error = self.error_at(raw, "a tcp connection has no place for a token");
+                let error = self.error_at(raw, "a tcp connection cannot carry a bearer token");
                 return Err(error.compared("transport: h2, ws or quic", transport));
             }
             if transport == Transport::Quic && matches!(spec.id, PeerId::Agent(_)) {
-                let error = self.error_at(raw, "over quic, an end-to-end session has no place for a token");
+                let error =
+                    self.error_at(raw, "over quic, an end-to-end session cannot carry a bearer token");
                 return Err(error.hint("write id: by-name, or use transport: h2"));
             }
             // A bearer token can be replayed, so it is sent to verified servers only.
             if spec.plaintext || !spec.tls.strict {
-                let error = self.error_at(raw, "a bearer token is only shown to a verified peer");
+                let error = self.error_at(raw, "a bearer token is only sent to a verified peer");
                 return Err(error.compared("strict: true", tls_keys(spec.plaintext, &spec.tls)));
             }
         }
@@ -189,8 +190,8 @@ impl Reader<'_> {
             }
         }
         let proven = match spec.id {
-            PeerId::Spiffe(_) => "a SPIFFE id",
-            PeerId::ByName if spec.workload().is_some() => "a SPIFFE id",
+            PeerId::Spiffe(_) => "a SPIFFE ID",
+            PeerId::ByName if spec.workload().is_some() => "a SPIFFE ID",
             PeerId::ByName => "a server's name",
             PeerId::Agent(_) if spec.transport == Transport::Postgres => {
                 let error = self

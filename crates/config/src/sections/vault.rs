@@ -24,7 +24,9 @@ impl Reader<'_> {
     pub(super) fn vault(&self, raw: &RawTls, material: MaterialSpec) -> Result<MaterialSpec, Diagnostic> {
         let Some(vault) = &raw.vault else { return Ok(material) };
         if let Some(cert) = &raw.cert {
-            return Err(self.error_at(cert, "cert: the certificate is already that of `vault`"));
+            return Err(
+                self.error_at(cert, "cert: cannot be combined with `vault`, which provides the certificate")
+            );
         }
         let address = self.value(&vault.address)?.text;
         let is_local = VaultSpec::is_local_http(&address);
@@ -56,7 +58,7 @@ impl Reader<'_> {
             if is_local {
                 return Ok(VaultAuth::Agent);
             }
-            let error = self.error_at(&vault.address, "vault: it does not say how to log in");
+            let error = self.error_at(&vault.address, "vault: `auth` is missing");
             return Err(error.fact("expected", format!("auth: {EXPECTED}")));
         };
         let RawVaultAuth { token_file, approle, kubernetes, jwt, jwt_file, mount } = raw;
@@ -82,10 +84,10 @@ impl Reader<'_> {
                     role: self.value(role)?.text,
                     token_file: self.token_file("jwt_file", file)?,
                 }),
-                None => Err(self.error_at(role, "jwt: needs jwt_file, the file with the token")),
+                None => Err(self.error_at(role, "jwt: needs jwt_file, the file with the JWT")),
             },
             _ => {
-                let error = self.error_at(&vault.address, "vault: there must be one way to log in");
+                let error = self.error_at(&vault.address, "vault: `auth` needs exactly one login method");
                 Err(error.fact("expected", format!("auth: {EXPECTED}")))
             }
         }
@@ -101,7 +103,7 @@ impl Reader<'_> {
                 ca: self.text_or(ca.as_ref(), "ca")?,
             }),
             _ => {
-                let error = self.error_at(&vault.address, "vault: it does not say what to ask for");
+                let error = self.error_at(&vault.address, "vault: needs exactly one of `pki` and `kv`");
                 Err(error
                     .fact("expected", "either `pki`, which signs certificates, or `kv`, which holds them"))
             }
@@ -112,7 +114,7 @@ impl Reader<'_> {
         let path = self.value(raw)?.text;
         match path.starts_with('/') || path.starts_with("v1/") {
             true => {
-                Err(self.error_at(raw, "path: it begins with the mount").compared("secret/data/NAME", path))
+                Err(self.error_at(raw, "path: must begin with the mount").compared("secret/data/NAME", path))
             }
             false => Ok(path),
         }

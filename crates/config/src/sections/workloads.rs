@@ -27,7 +27,7 @@ impl Reader<'_> {
             if specs.iter().any(|other| other.socket.parent() == spec.socket.parent()) {
                 let error = self.error_at(&raw.socket, "socket: two workloads have the same directory");
                 return Err(error
-                    .hint("give each its own: a process that may enter a directory gets every key in it"));
+                    .hint("give each its own: a process that can access a directory gets every key in it"));
             }
             specs.push(spec);
         }

@@ -34,7 +34,7 @@ fn a_guard_without_verification_is_refused() {
         ("ca: c, required_sans: .a", "peer ", "`required_sans` does not guard"),
         ("ca: c", "peer intermediary: true, tls: {required_sans: .a}", "required_sans: has no effect"),
         ("ca: c", "peer tls: {mtls: true}", "mtls: has no effect"),
-        ("ca: c, strict: true", "peer bearer_file: t", "no place for a token"),
+        ("ca: c, strict: true", "peer bearer_file: t", "cannot carry a bearer token"),
     ] {
         let error = error(file, endpoint).unwrap_or_default();
         assert!(error.contains(expected), "{file}; {endpoint}: {error}");

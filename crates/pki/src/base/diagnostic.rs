@@ -92,11 +92,12 @@ pub fn in_shell(word: &str) -> String {
 }
 
 impl std::fmt::Display for Diagnostic {
-    /// Writes one line, for logs: `CT-1101: message (expected …; came …)`.
+    /// Writes one line, for logs: `CT-1101: message (expected …; got …)`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}: {}", self.code, self.message)?;
         for (index, (label, value)) in self.facts.iter().enumerate() {
             f.write_str(if index == 0 { " (" } else { "; " })?;
+            let label = if label == ACTUAL { "got" } else { label.as_str() };
             write!(f, "{label} {value}")?;
         }
         if self.facts.is_empty() { Ok(()) } else { f.write_str(")") }

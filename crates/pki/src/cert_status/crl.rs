@@ -375,13 +375,13 @@ const PARTIAL_CRL_EXTENSIONS: [const_oid::ObjectIdentifier; 2] =
 #[non_exhaustive]
 pub enum CrlError {
     /// The bytes are not a CRL.
-    #[error("not a revocation list: {why}")]
+    #[error("not a CRL: {why}")]
     Malformed {
         /// The reason.
         why: String,
     },
     /// The CRL exceeds the size limit.
-    #[error("the revocation list has {bytes} bytes, at most {CRL_BYTES_MAX} are read")]
+    #[error("the CRL has {bytes} bytes, at most {CRL_BYTES_MAX} are read")]
     TooLong {
         /// The size in bytes.
         bytes: usize,
@@ -390,10 +390,10 @@ pub enum CrlError {
     #[error("the text is not PEM")]
     Pem(#[source] pem::PemError),
     /// The text contains no CRL.
-    #[error("the text contains no revocation list")]
+    #[error("the text contains no CRL")]
     None,
     /// Another CA issued the CRL.
-    #[error("another CA issued the revocation list")]
+    #[error("another CA issued the CRL")]
     OtherIssuer {
         /// The expected issuer.
         expected: String,
@@ -401,22 +401,22 @@ pub enum CrlError {
         came: String,
     },
     /// The issuer's key usage lacks cRLSign.
-    #[error("{issuer} may not sign revocation lists")]
+    #[error("{issuer} may not sign CRLs")]
     MayNotSign {
         /// The issuer.
         issuer: String,
     },
     /// The signature is invalid.
-    #[error("the revocation list is not signed by the CA it names")]
+    #[error("the CRL is not signed by the CA it names")]
     Signature,
     /// The signature algorithm is not accepted.
-    #[error("the revocation list is signed with {came}, which is not accepted here")]
+    #[error("the CRL is signed with {came}, which is not accepted here")]
     Algorithm {
         /// The algorithm.
         came: String,
     },
     /// thisUpdate is in the future.
-    #[error("the revocation list is not valid yet")]
+    #[error("the CRL is not valid yet")]
     NotYet {
         /// The time of the check.
         now: UnixTime,
@@ -424,7 +424,7 @@ pub enum CrlError {
         this_update: UnixTime,
     },
     /// nextUpdate has passed.
-    #[error("the revocation list has expired")]
+    #[error("the CRL has expired")]
     Ended {
         /// The time of the check.
         now: UnixTime,
@@ -432,13 +432,13 @@ pub enum CrlError {
         next_update: UnixTime,
     },
     /// The CRL has a critical extension that is not implemented.
-    #[error("the revocation list has a critical extension that is not supported")]
+    #[error("the CRL has a critical extension that is not supported")]
     NotUnderstood {
         /// The object identifier of the extension.
         extension: String,
     },
     /// The CRL has no number, which every CA must include (RFC 5280 5.2.3).
-    #[error("the revocation list has no number")]
+    #[error("the CRL has no number")]
     NoNumber,
 }
 
@@ -453,7 +453,7 @@ impl Explain for CrlError {
             CrlError::Ended { now, next_update } => new
                 .fact("now", now)
                 .fact("next update", next_update)
-                .hint("fetch the current one; for a CA of your own: certus ca crl"),
+                .hint("fetch the current CRL; for a CA of your own: certus ca crl"),
             CrlError::NoNumber => new.hint(
                 "RFC 5280 requires one, but easy-rsa and cfssl write none. Use --ca DIR without --crl, or certus ca import",
             ),

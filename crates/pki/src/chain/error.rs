@@ -135,7 +135,7 @@ pub enum ChainRejection {
         reason: Reason,
     },
     /// A revocation list cannot be used.
-    #[error("the revocation list of {issuer} is not usable")]
+    #[error("the CRL of {issuer} is not usable")]
     Crl {
         /// The issuer of the CRL.
         issuer: String,
@@ -144,7 +144,7 @@ pub enum ChainRejection {
         error: CrlError,
     },
     /// There are revocation lists, but none of the leaf's issuer.
-    #[error("no revocation list is from {issuer}, the issuer of {which}")]
+    #[error("no CRL is from {issuer}, the issuer of {which}")]
     NoCrl {
         /// The subject of the certificate.
         which: String,
@@ -152,7 +152,7 @@ pub enum ChainRejection {
         issuer: String,
     },
     /// The certificate uses a feature that this program does not implement. The chain may be valid.
-    #[error("{which} uses {what}, which this program does not support")]
+    #[error("{which} uses {what}, which Certus does not support")]
     NotProcessed {
         /// The subject of the certificate.
         which: String,
@@ -290,11 +290,11 @@ impl Explain for ChainRejection {
             }
             ChainRejection::Crl { issuer, error } => error.explain().fact("list of", issuer),
             ChainRejection::NoCrl { issuer, .. } => new(error_code::BAD_CRL)
-                .compared(format!("a list of {issuer}"), "lists of other issuers")
+                .compared(format!("a CRL of {issuer}"), "CRLs of other CAs")
                 .hint("give it with --crl, or leave --crl out"),
             ChainRejection::NotProcessed { what, .. } => new(error_code::BROKEN_RULE)
                 .compared("a feature that docs/reference/interop.md lists as supported", what)
-                .hint("the chain may be valid by RFC 5280: other programs may accept it"),
+                .hint("the chain may be valid by RFC 5280: other applications may accept it"),
             ChainRejection::NotALeaf { is_ca, .. } => {
                 let came = if *is_ca { "CA:true" } else { "key usage without digitalSignature" };
                 new(error_code::NOT_A_LEAF).compared("CA:false and digitalSignature", came)

@@ -77,7 +77,7 @@ fn check(path: &[&ParsedCertificate], crls: &[Crl], up_to: Level) -> Result<(), 
                     })
                 }
                 Check::List(check) => lists.iter().find_map(|list| {
-                    check(list).map(|actual| (format!("the revocation list of {}", list.crl.issuer), actual))
+                    check(list).map(|actual| (format!("the CRL of {}", list.crl.issuer), actual))
                 }),
             };
             if let Some((which, actual)) = breach {

@@ -291,7 +291,7 @@ impl<'q> Search<'q> {
             Some(actual) => {
                 let expected =
                     "ECDSA or RSA with SHA-2 (RSA-PSS with a salt as long as the hash), or Ed25519";
-                BrokenRule::new(&which, "signature algorithm", "a rule of this program", expected, &actual)
+                BrokenRule::new(&which, "signature algorithm", "a rule of Certus", expected, &actual)
             }
             None => ChainRejection::BadSignature { which, issuer },
         };

@@ -42,10 +42,10 @@ pub fn check_signed_root(
     let is_answer = |ca: &&Certificate| ca.public_key == root.public_key && ca.der != root.der;
     let answer = certificates.iter().filter(is_answer).max_by_key(|ca| ca.not_after).ok_or_else(|| {
         refusal(
-            "the answer is not for the cluster's current root: it is for a former root, or for another key",
+            "the certificate is not for the cluster's current root: it is for a previous root, or for another key",
         )
         .fact("root", format!("{}   {}", root.key_hash().short(), root.subject))
-        .hint("give the answer to a request of this root: certus cluster root request --output FILE")
+        .hint("have the external CA sign a CSR of the current root: certus cluster root request --output FILE")
     })?;
     check_same_ca(root, answer)?;
     let (roots, others): (Vec<_>, Vec<_>) = certificates
@@ -53,7 +53,7 @@ pub fn check_signed_root(
         .filter(|ca| ca.public_key != root.public_key)
         .partition(|ca| ca.issuer_der == ca.subject_der);
     if roots.is_empty() {
-        return Err(Diagnostic::new(error_code::UNKNOWN_AUTHORITY, "the company's root is missing")
+        return Err(Diagnostic::new(error_code::UNKNOWN_AUTHORITY, "the external root CA is missing")
             .fact("signed by", &answer.issuer)
             .hint(ADD_ROOT));
     }
@@ -67,7 +67,7 @@ pub fn check_signed_root(
     extensions::check(root, &path)?;
     nested::check(&chain.path[..path.len() - 1])?;
     if path[0].key_usage.is_none_or(|usage| !(usage.key_cert_sign() && usage.crl_sign())) {
-        return Err(refusal("the certificate may not sign both certificates and revocation lists")
+        return Err(refusal("the certificate may not sign both certificates and CRLs")
             .hint("ask for the key usages keyCertSign and cRLSign"));
     }
     // The root has the URI host of every identity.
@@ -95,31 +95,31 @@ fn check_same_ca(root: &Certificate, answer: &Certificate) -> Result<(), Diagnos
     let rotate = |subject: &str| {
         let utf8 = if is_printable { "" } else { " --utf8" };
         format!(
-            "run certus cluster root rotate --subject {}{utf8}, and send a new request. An offline root needs --root-key FILE for both",
+            "run certus cluster root rotate --subject {}{utf8}, and send a new CSR. An offline root needs --root-key FILE for both",
             in_shell(subject)
         )
     };
     if answer.subject != root.subject {
-        return Err(refusal("the company has changed the subject")
+        return Err(refusal("the external CA has changed the subject")
             .compared(&root.subject, &answer.subject)
             .hint(format!(
-                "ask for the subject unchanged. If the company requires its own, {}",
+                "ask for the subject unchanged. If the external CA requires its own, {}",
                 rotate(&answer.subject)
             )));
     }
     if answer.subject_der != root.subject_der {
         return Err(refusal(
-            "the company has encoded the subject with other string types, which Go does not match",
+            "the external CA has encoded the subject with other string types, which Go does not match",
         )
         .hint(format!(
-            "ask for the subject byte by byte as in the request. Or {}",
+            "ask for the subject byte by byte as in the CSR. Or {}",
             rotate(&root.subject.replacen("CN=", "CN=new ", 1))
         )));
     }
     let otherwise = match root.key_id() == root.public_key.sha1_key_id() {
         true => "",
         false => {
-            ". Or run certus cluster root rotate, and send a new request: new roots have the form that most CAs give"
+            ". Or run certus cluster root rotate, and send a new CSR: new roots have the form that most CAs give"
         }
     };
     if answer.subject_key_id != root.subject_key_id {
@@ -130,7 +130,7 @@ fn check_same_ca(root: &Certificate, answer: &Certificate) -> Result<(), Diagnos
             hex(&root.key_id()),
             answer.subject_key_id.as_deref().map_or_else(|| "none".to_owned(), hex),
         )
-        .hint(format!("ask for the subject key identifier of the request{otherwise}")));
+        .hint(format!("ask for the subject key identifier of the CSR{otherwise}")));
     }
     Ok(())
 }
@@ -140,7 +140,7 @@ fn check_size(path: &[Certificate]) -> Result<(), Diagnostic> {
     if bytes <= PATH_BYTES_MAX {
         return Ok(());
     }
-    Err(refusal("the company's certificates are too large for a handshake")
+    Err(refusal("the external CA's certificates are too large for a handshake")
         .compared(format!("at most {PATH_BYTES_MAX} bytes together"), bytes)
         .hint("ask for fewer name constraints, policies and names"))
 }
@@ -152,21 +152,21 @@ fn room_below(path: &[Certificate]) -> Result<u16, Diagnostic> {
     let mut room = CHAIN_MAX.checked_sub(presented).ok_or_else(|| {
         refusal("the chain of a node would be too long")
             .compared(format!("at most {CHAIN_MAX} certificates"), presented)
-            .hint("ask a CA that is nearer to the company's root")
+            .hint("ask a CA that is nearer to the external root CA")
     })?;
     for (index, ca) in path.iter().enumerate() {
         let Some(path_len) = ca.path_len else { continue };
         let needed = index + 1;
         let spare = usize::from(path_len).checked_sub(needed).ok_or_else(|| {
             refusal(format!(
-                "the path length of {} leaves no room for the issuers of the managers",
+                "the path length of {} leaves no room for the managers' intermediate CAs",
                 ca.subject
             ))
             .compared(format!("{needed} or more"), path_len)
             .hint(match index {
                 0 => "ask for a path length of 1 or more, from a CA whose own is 2 or more, or unlimited",
                 1 => "ask a CA whose own path length is 2 or more, or unlimited",
-                _ => "ask a CA that is nearer to the company's root",
+                _ => "ask a CA that is nearer to the external root CA",
             })
         })?;
         room = room.min(spare);
@@ -174,14 +174,14 @@ fn room_below(path: &[Certificate]) -> Result<u16, Diagnostic> {
     Ok(u16::try_from(room).unwrap_or(0))
 }
 
-const ADD_ROOT: &str = "add --root FILE with the company's root and the intermediates below it";
+const ADD_ROOT: &str = "add --root FILE with the external root CA and the intermediates below it";
 
 /// Replaces the hint of path validation, which is for `cert verify`.
 fn explain_path(why: Diagnostic) -> Diagnostic {
     match why.code {
         error_code::UNKNOWN_AUTHORITY => why.hint(ADD_ROOT),
         error_code::NOT_YET_VALID => why.hint("run the command again once it is valid, and check the clocks"),
-        error_code::EXPIRED => why.hint("ask for a new answer, with the company's current CA certificates"),
+        error_code::EXPIRED => why.hint("ask the external CA for a new certificate, with its current chain"),
         _ => why.hint("ask for a certificate with what is expected above, signed with SHA-256 or better, and without requireExplicitPolicy and unknown critical extensions"),
     }
 }

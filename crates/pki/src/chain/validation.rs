@@ -152,7 +152,7 @@ pub(super) fn check_supported(view: &ParsedCertificate, which: &str) -> Result<(
         |source, expected, actual: &str| Err(BrokenRule::new(which, "extensions", source, expected, actual));
     let extensions = view.extensions();
     if extensions.len() > EXTENSIONS_MAX {
-        return broken("a bound of this program", "at most 64", &extensions.len().to_string());
+        return broken("a limit of Certus", "at most 64", &extensions.len().to_string());
     }
     for (index, extension) in extensions.iter().enumerate() {
         let oid = extension.extn_id;
@@ -198,7 +198,7 @@ fn check_validity(view: &ParsedCertificate, which: &str, now: UnixTime) -> Resul
     if not_before > not_after {
         let actual = format!("{not_before} to {not_after}");
         let (rule, source) = ("validity", "RFC 5280 4.1.2.5");
-        return Err(BrokenRule::new(which, rule, source, "an end behind its beginning", &actual));
+        return Err(BrokenRule::new(which, rule, source, "notAfter not earlier than notBefore", &actual));
     }
     let which = || which.to_owned();
     if now < not_before {

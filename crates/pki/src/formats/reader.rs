@@ -311,7 +311,7 @@ pub enum Unreadable {
 
 impl Explain for Unreadable {
     fn explain(&self) -> Diagnostic {
-        const EXPECTED: &str = "a certificate, request, revocation list, key or container";
+        const EXPECTED: &str = "a certificate, CSR, CRL, key or container";
         let diagnostic = Diagnostic::new(error_code::BAD_ENCODING, self.to_string());
         match self {
             Unreadable::Pem(error) => error.explain(),

@@ -14,7 +14,7 @@ use crate::x509::serial::Serial;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IssueError {
     /// The issuer expires before the new certificate.
-    #[error("the issuer expires before the new certificate")]
+    #[error("the signing CA expires before the new certificate")]
     IssuerTooShort {
         /// The end of the issuer's validity.
         issuer: UnixTime,
@@ -22,7 +22,7 @@ pub enum IssueError {
         asked: UnixTime,
     },
     /// The signing key is not the issuer's.
-    #[error("the signing key is not the issuer's")]
+    #[error("the signing key does not match the CA's certificate")]
     WrongKey {
         /// The issuer's key.
         expected: Sha256,
@@ -36,19 +36,19 @@ pub enum IssueError {
     #[error("the issuer's certificate cannot be read")]
     Certificate(#[source] CertificateError),
     /// There are more names than a certificate may have.
-    #[error("{came} names, at most 100 are allowed in one certificate")]
+    #[error("{came} SANs, at most 100 are allowed in one certificate")]
     TooManyNames {
         /// The requested number.
         came: usize,
     },
     /// The issuer's key usage lacks keyCertSign.
-    #[error("the issuer's key may not sign certificates")]
+    #[error("the CA's key may not sign certificates")]
     MayNotSign,
     /// The issuer's name constraints exclude a name.
-    #[error("the issuer may not sign for {}", .0.name)]
+    #[error("the CA may not sign for {}", .0.name)]
     Outside(#[source] OutsideConstraints),
     /// The issuer's path length constraint allows no further CA.
-    #[error("the issuer's path length constraint allows no further CA")]
+    #[error("the CA's path length constraint allows no further CA")]
     PathTooLong {
         /// The issuer's path length constraint.
         issuer: u8,
@@ -64,7 +64,7 @@ pub enum IssueError {
         not_after: UnixTime,
     },
     /// There is neither a subject nor an alternative name.
-    #[error("the certificate would have neither a subject nor a name")]
+    #[error("the certificate would have neither a subject nor a SAN")]
     Nameless,
     /// A subject is not valid in a certificate.
     #[error("the subject is not valid in a certificate")]
@@ -136,7 +136,7 @@ impl Explain for IssueError {
                     .fact("not after", not_after)
             }
             IssueError::Nameless => Diagnostic::new(error_code::BAD_NAME, self.to_string())
-                .compared("a subject or a name", "neither")
+                .compared("a subject or a SAN", "neither")
                 .hint("name it: --cn NAME, or --san dns:NAME"),
             IssueError::Serial { came } => Diagnostic::new(error_code::OUT_OF_BOUNDS, self.to_string())
                 .compared("a positive number of at most 20 bytes", came),

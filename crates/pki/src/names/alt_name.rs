@@ -364,7 +364,7 @@ impl From<AltNameError> for NameError {
 
 /// More names than one certificate may carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{came} names, at most {} are allowed in one certificate", San::PER_CERTIFICATE_MAX)]
+#[error("{came} SANs, at most {} are allowed in one certificate", San::PER_CERTIFICATE_MAX)]
 pub struct TooManyNames {
     /// The number of names, at least.
     pub came: usize,

@@ -272,7 +272,7 @@ pub enum NameError {
         came: String,
     },
     /// The text is not a grant.
-    #[error("`{came}` is not a grant, expected none, read, operate or admin")]
+    #[error("`{came}` is not a permission level, expected none, read, operate or admin")]
     Grant {
         /// The text.
         came: String,

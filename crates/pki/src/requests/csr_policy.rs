@@ -444,13 +444,13 @@ pub enum NameNotAllowed {
         allowed: Vec<String>,
     },
     /// There are names of other kinds, or malformed ones.
-    #[error("the request has names of kinds that are not issued: {came}")]
+    #[error("the request has SANs of types that Certus does not issue: {came}")]
     Kind {
         /// The number of such names.
         came: usize,
     },
     /// There are more names than a certificate may have.
-    #[error("the request asks for too many names")]
+    #[error("the request asks for too many SANs")]
     TooMany(#[source] TooManyNames),
 }
 
@@ -461,9 +461,9 @@ impl Explain for NameNotAllowed {
             NameNotAllowed::Name { came, allowed } => {
                 let allowed = if allowed.is_empty() { "no name".to_owned() } else { allowed.join(" or ") };
                 new.compared(allowed, came)
-                    .hint("allow it with --allow-name PATTERN, or state the names with --san")
+                    .hint("allow it with --allow-name PATTERN, or set the SANs with --san")
             }
-            NameNotAllowed::Kind { .. } => new.hint("state the names with --san"),
+            NameNotAllowed::Kind { .. } => new.hint("set the SANs with --san"),
             NameNotAllowed::TooMany(many) => many.explain(),
         }
     }

@@ -74,8 +74,9 @@ impl EndpointUrl {
         }
         let (rest, pin) = match rest.split_once('#') {
             Some((rest, pin)) => {
-                let pin =
-                    pin.parse().map_err(|_| invalid("the pin after `#` must have 32 hexadecimal digits"))?;
+                let pin = pin
+                    .parse()
+                    .map_err(|_| invalid("the root fingerprint after `#` must have 32 hexadecimal digits"))?;
                 (rest, Some(pin))
             }
             None => (rest, None),
@@ -99,7 +100,7 @@ impl EndpointUrl {
                             certus://HOST:PORT?ca-bundle=ca.pem";
                 return Err(invalid("the path of the roots before `@` must contain `%2F`").hint(hint));
             }
-            Some(_) => return Err(invalid("the part before `@` is no JSON Web Token")),
+            Some(_) => return Err(invalid("the part before `@` is not a JWT")),
             None => {}
         }
         for part in query.split('&').filter(|part| !part.is_empty()) {
@@ -121,7 +122,9 @@ impl EndpointUrl {
     fn check(&self, scheme: &str) -> Result<(), Diagnostic> {
         let has_token = self.token.is_some() || self.token_file.is_some();
         if self.is_plaintext && (has_token || self.ca_bundle.is_some() || self.pin.is_some()) {
-            return Err(invalid("certus-insecure is plaintext: it has no token, no roots and no pin"));
+            return Err(invalid(
+                "certus-insecure is plaintext: it has no token, no roots and no root fingerprint",
+            ));
         }
         if scheme == "certus-ca" && self.ca_bundle.is_none() {
             return Err(

@@ -144,8 +144,7 @@ impl RevocationLists {
                 && !self.given.iter().any(|new| new.has_issuer_of(old))
         };
         warnings.extend(self.kept.iter().filter(is_gone).map(|old| {
-            let message =
-                format!("the revocation list of {} is gone: the last one stays in force", old.crl.issuer);
+            let message = format!("the CRL of {} is gone: the last one still applies", old.crl.issuer);
             Diagnostic::new(error_code::BAD_CRL, message).hint(ALL_LISTS)
         }));
         let revoked = own.iter().find_map(|below| {
@@ -154,12 +153,13 @@ impl RevocationLists {
         });
         if let Some((certificate, entry)) = revoked {
             let (what, hint) = match own.first().is_some_and(|leaf| leaf.der == certificate.der) {
-                true => {
-                    ("the own certificate", "peers with this list refuse it: issue a new one, with a new key")
-                }
+                true => (
+                    "this node's certificate",
+                    "peers with this CRL refuse it: issue a new one, with a new key",
+                ),
                 false => (
-                    "the own issuer",
-                    "peers with this list refuse all below it: get a certificate of another issuer",
+                    "this node's intermediate CA",
+                    "peers with this CRL refuse all its certificates: get a certificate from another CA",
                 ),
             };
             let message = format!("{what} {} is revoked ({})", certificate.subject, entry.reason);
@@ -184,14 +184,18 @@ impl RevocationLists {
         let issuer = trusted_leaf.and_then(|leaf| known.iter().find(|ca| signs(ca, leaf)));
         let trusted = if trusted_leaf.is_some() { known } else { roots };
         let message = if let Some(issuer) = issuer.filter(|issuer| self.of(issuer).is_none()) {
-            format!("there is no revocation list of the own issuer {}: its peers are refused", issuer.subject)
+            format!(
+                "there is no CRL of this node's CA {}: peers with its certificates are refused",
+                issuer.subject
+            )
         } else if roots.iter().all(is_of_one_peer) || self.all().any(|list| list.is_below(trusted)) {
             return None;
         } else {
-            "no revocation list is of a known CA: peers are refused unless their issuer signed one".to_owned()
+            "no CRL is from a known CA: peers are refused unless their CA signed one of the CRLs".to_owned()
         };
-        let hint =
-            format!("{ALL_LISTS}; for a CA without lists, `crl: off` in the `tls` of that listener or peer");
+        let hint = format!(
+            "{ALL_LISTS}; for a CA without CRLs, set `crl: off` in the `tls` of that listener or peer"
+        );
         Some(Diagnostic::new(error_code::BAD_CRL, message).hint(hint))
     }
 
@@ -232,8 +236,8 @@ impl RevocationLists {
 
     fn missing(&self, ca: &Certificate) -> Diagnostic {
         let message = match self.all().any(|list| list.crl.names(ca)) {
-            true => format!("the revocation list of {} has no valid signature of that CA", ca.subject),
-            false => format!("there is no revocation list of {}", ca.subject),
+            true => format!("the CRL of {} has no valid signature of that CA", ca.subject),
+            false => format!("there is no CRL of {}", ca.subject),
         };
         Diagnostic::new(error_code::BAD_CRL, message).hint(ALL_LISTS)
     }
@@ -257,7 +261,7 @@ fn is_of_one_peer(root: &Certificate) -> bool {
 }
 
 const ALL_LISTS: &str =
-    "the `crl` file needs the lists of the root and of each issuer: certus ca crl --output FILE";
+    "the `crl` file needs the CRLs of the root and of each intermediate CA: certus ca crl --output FILE";
 
 impl List {
     fn new(crl: Crl, known: &[&Certificate], now: UnixTime) -> Result<List, Diagnostic> {
@@ -265,7 +269,7 @@ impl List {
         if let Some(extension) = crl.not_understood.first() {
             let why = of_issuer(CrlError::NotUnderstood { extension: extension.clone() });
             return Err(
-                why.hint("use the CA's complete list: delta, indirect and partitioned lists are not read")
+                why.hint("use the CA's complete CRL: delta, indirect and partitioned CRLs are not read")
             );
         }
         if crl.this_update > now.plus(CLOCK_SKEW_MAX) {
@@ -369,7 +373,7 @@ impl List {
     }
 
     fn outdated(&self, now: UnixTime) -> Option<Diagnostic> {
-        let message = format!("the revocation list of {} is outdated", self.crl.issuer);
+        let message = format!("the CRL of {} is outdated", self.crl.issuer);
         let why =
             Diagnostic::new(error_code::BAD_CRL, message).fact("next update", self.passed_next_update(now)?);
         Some(why.hint("replace the `crl` file by a current one: certus ca crl --output FILE"))
@@ -387,7 +391,7 @@ fn older(new: &Crl, old: &Crl) -> Diagnostic {
         Some(number) => format!("number 0x{number} of {}", crl.this_update),
         None => format!("that of {}", crl.this_update),
     };
-    Diagnostic::new(error_code::BAD_CRL, "the revocation list is older than the one in force")
+    Diagnostic::new(error_code::BAD_CRL, "the CRL is older than the one in use")
         .fact("issuer", &new.issuer)
         .compared(format!("{} or a later one", issued(old)), issued(new))
         .hint("write a new one: certus ca crl --output FILE")

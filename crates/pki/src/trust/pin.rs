@@ -124,7 +124,7 @@ fn is_self_signed(root: &Certificate) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PinError {
     /// No certificate of the chain is the pinned root.
-    #[error("the manager's chain does not contain the pinned root")]
+    #[error("the manager's chain does not contain the root with the expected fingerprint")]
     WrongPin {
         /// The pin.
         expected: Pin,
@@ -132,7 +132,7 @@ pub enum PinError {
         came: Vec<Sha256>,
     },
     /// The chain contains the root, but the leaf does not lead to it.
-    #[error("the peer sent the pinned root, but its certificate does not lead to it")]
+    #[error("the peer sent the expected root, but its certificate does not lead to it")]
     NotUnderRoot(#[source] Rejection),
     /// The peer is not a manager of the root's cluster.
     #[error("the peer is {came}, not a manager of {cluster}")]
@@ -143,7 +143,7 @@ pub enum PinError {
         cluster: ClusterName,
     },
     /// The root has no URI of a cluster.
-    #[error("the pinned root names no cluster")]
+    #[error("the expected root names no cluster")]
     NoCluster {
         /// The URIs of the root.
         came: Vec<String>,
@@ -161,8 +161,8 @@ impl Explain for PinError {
                 let actual: Vec<String> = actual.iter().map(|key| key.to_string()[..32].to_owned()).collect();
                 let actual = if actual.is_empty() { "none".to_owned() } else { actual.join(", ") };
                 new(error_code::WRONG_PIN).compared(format!("a root {expected}"), actual).hint(
-                    "the token is of another cluster, or of a root that is gone: it was compromised, its rotation was \
-                     undone, or it was replaced several times. certus token create makes a new token",
+                    "the join token belongs to another cluster, or to a root that is gone: that root was compromised, its rotation was \
+                     undone, or it was replaced several times. certus token create makes a new join token",
                 )
             }
             PinError::NotUnderRoot(rejection) => new(error_code::NOT_A_MANAGER).fact("why", rejection).hint(
@@ -173,7 +173,7 @@ impl Explain for PinError {
                 .compared(format!("spiffe://{cluster}/manager/*"), actual)
                 .hint("give the address of a manager's API, not of a worker's listener"),
             PinError::NoCluster { came: actual } => new(error_code::MALFORMED_CERTIFICATE)
-                .compared("one URI name spiffe://CLUSTER in the root", actual.join(", ")),
+                .compared("one URI SAN spiffe://CLUSTER in the root", actual.join(", ")),
             PinError::Rejected(rejection) => rejection.explain(),
         }
     }

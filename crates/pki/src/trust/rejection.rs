@@ -58,7 +58,7 @@ pub enum Rejection {
         reason: Reason,
     },
     /// The issuer is not an active issuer of the cluster.
-    #[error("the certificate's issuer is not an active issuer of the cluster")]
+    #[error("the certificate's issuer is not one of the cluster's active intermediate CAs for nodes")]
     IssuerNotActive {
         /// The issuer's key.
         issuer: Sha256,
@@ -88,7 +88,7 @@ pub enum Rejection {
         came: Vec<String>,
     },
     /// The certificate lacks a required name.
-    #[error("the certificate has no name that matches {expected}")]
+    #[error("the certificate has no SAN that matches {expected}")]
     NameMissing {
         /// The required name or pattern.
         expected: String,
@@ -187,7 +187,7 @@ impl Explain for Rejection {
                 let actual = key.map_or_else(|| actual.clone(), |key| format!("{actual} ({})", key.short()));
                 new(error_code::UNKNOWN_AUTHORITY).compared(expected, actual).hint(
                     "the peer belongs to another CA, joined a cluster that was initialised again, or did \
-                     not send its issuer; a self-signed certificate is trusted if it is in the `ca` file",
+                     not send its intermediate CA; a self-signed certificate is trusted if it is in the `ca` file",
                 )
             }
             Rejection::Expired { now, not_after, .. } => new(error_code::EXPIRED)
@@ -207,10 +207,12 @@ impl Explain for Rejection {
             Rejection::Revoked { serial, at, .. } => new(error_code::REVOKED)
                 .fact("serial", serial)
                 .fact("revoked", at)
-                .hint("the peer needs a new certificate; in a cluster, certus token create --id ID --replace admits the node again with a new key"),
+                .hint("the peer needs a new certificate; in a cluster, certus token create --id ID --replace lets the node join again with a new key"),
             Rejection::IssuerNotActive { issuer } => new(error_code::ISSUER_NOT_ACTIVE)
-                .compared("an active issuer", issuer.short())
-                .hint("the peer must renew: certus cert rotate --node ID"),
+                .compared("an active intermediate CA", issuer.short())
+                .hint("if the peer is a node, renew it: certus cert rotate --node ID. An application certificate \
+                     (ACME or manually issued) is not a node's identity, and renewing it does not help: \
+                     connect through a worker"),
             Rejection::WrongCluster { came: actual, expected } => {
                 new(error_code::WRONG_CLUSTER).compared(format!("spiffe://{expected}/*"), actual)
             }
@@ -219,10 +221,10 @@ impl Explain for Rejection {
                 .hint("add the identity to `allow` of the listener, or to `id` of the peer"),
             Rejection::WrongName { expected, came: actual } => new(error_code::WRONG_NAME)
                 .compared(expected, listed(actual))
-                .hint("dial a name that the certificate has, or give it this one: certus cert issue --dns"),
+                .hint("connect by a name that is among the certificate's SANs, or add this name: certus cert issue --dns"),
             Rejection::NameMissing { expected, came: actual } => new(error_code::NAME_MISSING)
                 .compared(expected, listed(actual))
-                .hint("issue the peer a certificate with that name, or take it out of `required_sans`"),
+                .hint("issue the peer a certificate with that SAN, or remove the SAN from `required_sans`"),
             Rejection::KeyNotAccepted { expected, came: actual } => {
                 new(error_code::KEY_NOT_ACCEPTED).compared(expected, actual).hint(
                     "create a key of an accepted type (certus key create --key-type p256), or extend \
@@ -237,20 +239,20 @@ impl Explain for Rejection {
                 "a certificate without it",
             ),
             Rejection::NoIdentity(no_identity) => new(error_code::NO_IDENTITY).compared(
-                "one URI name spiffe://CLUSTER/ROLE/ID",
+                "one URI SAN spiffe://CLUSTER/ROLE/ID",
                 match no_identity {
-                    NoIdentity::Count { came: actual } => format!("{actual} URI names"),
+                    NoIdentity::Count { came: actual } => format!("{actual} URI SANs"),
                     NoIdentity::Bad(bad) => bad.to_string(),
                 },
             ),
             Rejection::NotALeaf { is_ca: true } => new(error_code::NOT_A_LEAF)
                 .compared("CA:false and digitalSignature", "CA:true")
-                .hint("the peer's chain may be in reverse order: the leaf must come first, then the issuers"),
+                .hint("the peer's chain may be in reverse order: the leaf must come first, then the intermediate CAs"),
             Rejection::NotALeaf { is_ca: false } => new(error_code::NOT_A_LEAF)
                 .compared("CA:false and digitalSignature", "key usage without digitalSignature"),
             Rejection::BadSignature => new(error_code::BAD_SIGNATURE)
                 .compared("every certificate signed by the one above it", "one that is not")
-                .hint("the chain was altered, or the certificate comes with the issuer of another"),
+                .hint("the chain was altered, or the certificate comes with the wrong intermediate CA"),
             Rejection::Certificate(bad) => bad.explain(),
             Rejection::ChainTooLong { came: actual } => new(error_code::MALFORMED_CERTIFICATE)
                 .compared(format!("at most {CHAIN_MAX} certificates"), actual),

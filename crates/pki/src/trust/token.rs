@@ -94,7 +94,7 @@ pub fn looks_like_secret(word: &str) -> bool {
 
 /// Text that is not a token. The error does not repeat it, because it may be a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a token: expected 64 hexadecimal digits, got {came} characters")]
+#[error("not a join token: expected 64 hexadecimal digits, got {came} characters")]
 pub struct TokenError {
     /// The number of characters.
     pub came: usize,

@@ -336,7 +336,8 @@ fn peer_rejection<C: AsRef<[u8]>>(
     rest: &[C],
     bundle: &Bundle,
 ) -> Rejection {
-    let part = |which: &str| if validation::is_root(which) { "the root" } else { "an issuer in the chain" };
+    let part =
+        |which: &str| if validation::is_root(which) { "the root" } else { "an intermediate CA in the chain" };
     // Such a certificate is often a CA's by mistake, and before version 3 it has no extensions.
     let is_untrusted_self_signed = leaf.is_self_signed_peer()
         && rest.is_empty()

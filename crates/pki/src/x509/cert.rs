@@ -289,13 +289,13 @@ pub(crate) fn usage_of(purposes: &[ObjectIdentifier]) -> Usage {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoIdentity {
     /// There is no URI name, or more than one.
-    #[error("the certificate has {came} URI names, expected exactly one: its identity")]
+    #[error("the certificate has {came} URI SANs, expected exactly one: its identity")]
     Count {
         /// The number of URI names.
         came: usize,
     },
     /// The URI name is not an identity.
-    #[error("the certificate's URI name is not an identity")]
+    #[error("the certificate's URI SAN is not an identity")]
     Bad(#[source] NameError),
 }
 

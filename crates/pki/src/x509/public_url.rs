@@ -95,9 +95,7 @@ impl fmt::Display for PublicUrl {
 #[non_exhaustive]
 pub enum PublicUrlError {
     /// The URL begins with `https://`.
-    #[error(
-        "expected http://HOST, because programs need this address to check certificates, also that of an HTTPS server"
-    )]
+    #[error("expected http://HOST, because applications fetch CRLs and OCSP responses over plain HTTP")]
     Https,
     /// The URL has another invalid form.
     #[error("`{came}` is not an address like http://ca.internal or http://ca.internal:7444")]

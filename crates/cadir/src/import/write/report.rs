@@ -46,7 +46,7 @@ impl History {
                 ca.renewed.iter().find(|other| other.subject != *subject && other.not_after >= at)
             {
                 imported.left_out.push(format!(
-                    "the name {} of the key of {subject}: lists have only one, so renew the certificates that name the other",
+                    "the second subject {} of the key of {subject}: a CRL has only one issuer name, so renew the certificates issued under the second",
                     other.subject
                 ));
             }

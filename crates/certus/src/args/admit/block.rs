@@ -10,7 +10,7 @@ use crate::args::options::withdrawal::NoQuestion;
 /// The commands of `certus block`.
 #[derive(Subcommand)]
 pub(crate) enum BlockCommand {
-    /// Keep a machine, a person or a subject out, whatever its state; revoke what it has
+    /// Block a node, a person or an OIDC subject, and revoke its certificates
     Add(AddBlock),
     /// List all blocks, with who set them and why
     #[command(after_help = "`node remove`, `cert revoke NODE` and `cluster operators remove` set blocks too.
@@ -19,12 +19,14 @@ Examples:
   certus block list
   certus block list --json")]
     List,
-    /// End a block; revoked certificates stay revoked
-    #[command(after_help = "The party can then join again: by its rule, or with a join token.
+    /// Remove a block; revoked certificates stay revoked
+    #[command(
+        after_help = "The node or person can then join again, through a join rule or with a join token.
 
 Examples:
   certus block remove worker/vm-7
-  certus block remove ann@example.org --dry-run")]
+  certus block remove ann@example.org --dry-run"
+    )]
     Remove {
         #[command(flatten)]
         party: Party,
@@ -39,28 +41,29 @@ Examples:
 /// `certus block add`.
 #[derive(Args)]
 #[command(
-    after_help = "The party may be active, revoked, expired, deleted, or not seen yet. A worker's id needs the grant
-operate; an address or a subject needs admin.
+    after_help = "You can block a node or person that is active, revoked, expired or deleted, or has not joined yet.
+Blocking a worker's id needs the permission level operate. Blocking an e-mail address or a subject
+needs admin.
 
 Examples:
   certus block add worker/vm-7 --reason key-compromise --message 'ticket 4711' --wait
   certus block add ann@example.org
-      a person, under every id, by her `email` or her user name at the provider
+      blocks a person under every id, if her `email` claim or her user name is this address
   certus block add ann@example.org --as email
-      the same, if no user name at the provider is this address
+      compares only the `email` claim: use it if the address is not also a user name
   certus block add --issuer https://gitlab.com --subject project_path:shop/web:ref_type:branch:ref:main
-      all nodes whose tokens have this `iss` and `sub`; `certus node info` shows both"
+      blocks all nodes whose JWTs have this `iss` and `sub`; `certus node info` shows both"
 )]
 pub(crate) struct AddBlock {
     #[command(flatten)]
     pub(crate) party: Party,
-    /// Claims that have the address at the provider; no login may withhold them [default: all]
+    /// Claims in which the identity provider sends the address; logins must not withhold them [default: all]
     #[arg(long = "as", value_name = "CLAIM", value_delimiter = ',', value_parser = ["email", "preferred_username", "upn", "all"])]
     pub(crate) claims: Vec<String>,
     /// Reason of the revocations
     #[arg(long, value_name = "REASON", default_value = "privilege-withdrawn")]
     pub(crate) reason: Reason,
-    /// Why; `certus block list` shows it, and the blocked party does not see it
+    /// A note for `certus block list`; the blocked node or person does not see it
     #[arg(long, value_name = "TEXT")]
     pub(crate) message: Option<String>,
     /// Wait until every connected node reports that it rejects the certificates
@@ -82,10 +85,10 @@ pub(crate) struct Party {
     /// Node id, ROLE/ID, or a person's e-mail address
     #[arg(value_name = "NODE|ADDRESS", required_unless_present = "subject", conflicts_with_all = ["issuer", "subject"])]
     pub(crate) name: Option<String>,
-    /// The claim `iss` of the subject's tokens; `kubernetes` for pods
+    /// The `iss` claim of the subject's JWTs; `kubernetes` for pods
     #[arg(long, value_name = "URL", requires = "subject", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) issuer: Option<String>,
-    /// Instead of a node: the exact claim `sub` of its tokens
+    /// Block an OIDC subject instead of a node id: the exact `sub` claim of its JWTs
     #[arg(long, value_name = "TEXT", requires = "issuer", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) subject: Option<String>,
 }

@@ -27,16 +27,17 @@ pub(crate) struct CaImport {
     /// Only show what would be imported
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// More certificates of this CA; may be repeated
+    /// Additional certificates of this CA; may be repeated
     #[arg(long, value_name = "DIR|FILE")]
     pub(crate) certs: Vec<PathBuf>,
-    /// More revocation lists of this CA; may be repeated
+    /// Additional CRLs of this CA; may be repeated
     #[arg(long, value_name = "FILE")]
     pub(crate) crl: Vec<PathBuf>,
     /// Database of `openssl ca`, if it is not in the source; may be repeated
     #[arg(long, value_name = "FILE")]
     pub(crate) index: Vec<PathBuf>,
-    /// Import CAs whose revocations the source does not show; what they have revoked becomes valid again
+    /// Import CAs even if the source has no record of their revocations; certificates that they revoked become
+    /// valid again
     #[arg(long)]
     pub(crate) accept_unknown_revocations: bool,
     /// Root certificate, if the source has none or several
@@ -51,7 +52,7 @@ pub(crate) struct CaImport {
     /// File with a Vault token that may list MOUNT/certs [default: VAULT_TOKEN, BAO_TOKEN, ~/.vault-token]
     #[arg(long, value_name = "FILE|-")]
     pub(crate) token_file: Option<PathBuf>,
-    /// Roots that verify the Vault server [default: VAULT_CACERT, BAO_CACERT, those of this machine]
+    /// Roots that verify the Vault server [default: VAULT_CACERT, BAO_CACERT, the system's]
     #[arg(long, value_name = "FILE")]
     pub(crate) vault_ca: Option<PathBuf>,
 }

@@ -11,14 +11,14 @@ use crate::args::options::files::{CaSelection, LifetimeArgs};
 #[derive(Args)]
 #[command(
     after_help = "Writes tls.crt, tls.key and ca.crt for the other containers of the pod. The certificate is valid
-for servers and clients. Its names are NAME, NAME.NS, NAME.NS.svc and NAME.NS.svc.DOMAIN, with
+for servers and clients. Its SANs are NAME, NAME.NS, NAME.NS.svc and NAME.NS.svc.DOMAIN, with
 the cluster's domain from /etc/resolv.conf. If the files exist, only what is due is renewed:
-after two thirds of the lifetime, or if the CA or the names changed.
+after two thirds of the lifetime, or if the CA or the SANs changed.
 
 With --jwt --jwt-issuer shop --jwt-audience db it also writes token.jwt, with which the pod calls
-the service db. It has the mode of the key, and is renewed on its own.
+the service db. That file has the same mode as the key, and is renewed separately.
 
-All files are replaced at once, as Kubernetes replaces those of a Secret: by the link DIR/..data.
+All files are replaced atomically through the link DIR/..data, as Kubernetes does for a Secret.
 The key has mode 0600; in a volume with fsGroup, that group can read it.
 
 The CA comes from a Secret with ca.crt and ca.key, which every pod of the service mounts. It
@@ -42,17 +42,17 @@ pub(crate) struct InitContainer {
     /// Directory for the files: a volume that the containers of the pod share
     #[arg(short = 'o', long = "output-dir", alias = "out", value_name = "DIR")]
     pub(crate) out: PathBuf,
-    /// Name of the Kubernetes service
+    /// Name of the Kubernetes Service
     #[arg(long, value_name = "NAME", value_parser = label)]
     pub(crate) service: String,
-    /// Namespace of the service
+    /// Namespace of the Service
     #[arg(long, value_name = "NS", value_parser = label)]
     pub(crate) namespace: String,
     #[command(flatten)]
     pub(crate) ca_args: CaSelection,
     #[command(flatten)]
     pub(crate) lifetime: LifetimeArgs,
-    /// Also write jwt.json: the public key for the tokens that jwt.key, beside the CA, signs
+    /// Also write jwt.json: the public key of jwt.key, which is stored beside the CA and signs JWTs
     #[arg(long)]
     pub(crate) jwt: bool,
     /// Also write token.jwt, a JWT for this service (`aud`); may be repeated
@@ -67,7 +67,7 @@ pub(crate) struct InitContainer {
     /// Lifetime of the JWT; it is renewed after two thirds
     #[arg(long, value_name = "TIME", default_value = "1h", requires = "jwt_audience")]
     pub(crate) jwt_lifetime: Lifetime,
-    /// Add the names of the pods of a headless service: *.NAME.NS.svc
+    /// Add a SAN for the pods of a headless Service: *.NAME.NS.svc
     #[arg(long)]
     pub(crate) headless: bool,
     /// Run until SIGTERM, and renew what is due; checks the CA every minute
@@ -84,6 +84,6 @@ fn label(text: &str) -> Result<String, String> {
         && !text.starts_with('-')
         && !text.ends_with('-')
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
-    let expected = "expected 1 to 63 small letters, digits and hyphens, without a dot";
+    let expected = "expected 1 to 63 lower-case letters, digits and hyphens, without a dot";
     if is_label { Ok(text.to_owned()) } else { Err(expected.to_owned()) }
 }

@@ -12,9 +12,9 @@ use crate::args::options::files::{CaSelection, LifetimeArgs};
 /// `certus ca sign-intermediate`.
 #[derive(Args)]
 #[command(
-    after_help = "Signs the request of another CA, such as Vault, step, cfssl or `certus ca request`. The
-root signs it, or the newest intermediate if its path length allows a CA. It is recorded in the
-ledger and can be revoked.
+    after_help = "Signs the CSR of another CA, such as Vault, step, cfssl or `certus ca request`. The newest
+intermediate CA signs it if its path length allows that; otherwise the root does. The certificate is
+recorded in the ledger and can be revoked.
 
 Examples:
   certus ca sign-intermediate vault.csr --ca pki --output vault.crt
@@ -22,15 +22,15 @@ Examples:
   certus cert revoke vault.crt --ca pki"
 )]
 pub(crate) struct SignIntermediate {
-    /// Request, PEM or DER; `-` reads standard input
+    /// CSR, as PEM or DER; `-` reads standard input
     #[arg(value_name = "CSR|-")]
     pub(crate) csr: PathBuf,
     #[command(flatten)]
     pub(crate) ca_args: CaSelection,
-    /// Common name that replaces the request's subject
+    /// Common name that replaces the CSR's subject
     #[arg(long, visible_alias = "name", value_name = "NAME", conflicts_with = "subject")]
     pub(crate) cn: Option<String>,
-    /// Whole subject that replaces the request's
+    /// Whole subject that replaces the CSR's
     #[arg(long, value_name = "SUBJECT")]
     pub(crate) subject: Option<Subject>,
     #[command(flatten)]
@@ -45,7 +45,7 @@ pub(crate) struct SignIntermediate {
     /// Forbid these names (name constraints)
     #[arg(long, value_name = "NAMES,…", value_delimiter = ',')]
     pub(crate) exclude: Vec<Subtree>,
-    /// File for the certificate and its issuers [default: standard output]
+    /// File for the certificate and its chain [default: standard output]
     #[arg(
         long = "output",
         short = 'o',
@@ -66,9 +66,9 @@ pub(crate) struct SignIntermediate {
 /// `certus ca request`.
 #[derive(Args)]
 #[command(
-    after_help = "Creates intermediate.key and intermediate.csr in the directory. Let the other CA sign the
-request as a CA certificate, then run `certus ca complete` to install it. If the directory already
-is a CA, the request is for its next intermediate.
+    after_help = "Creates intermediate.key and intermediate.csr in the directory. Have the other CA sign the CSR as a
+CA certificate, then run `certus ca complete` to install it. If the directory already holds a CA,
+the CSR is for its next intermediate CA.
 
 Examples:
   certus ca request --output-dir team --cn 'Team CA'
@@ -95,13 +95,13 @@ pub(crate) struct RequestIssuer {
     /// Key type: p256, p384, ed25519, rsa2048, rsa3072, rsa4096
     #[arg(long, value_name = "TYPE", default_value = "p256")]
     pub(crate) key_type: KeyType,
-    /// PKCS#11 URI of the new issuer's key, or the word `file` [default: where the previous one is]
+    /// PKCS#11 URI of the new intermediate CA's key, or the word `file` [default: where the previous key is]
     #[arg(long, value_name = "URI|file")]
     pub(crate) issuer_key: Option<KeyPlace>,
     /// Encrypt the key with the passphrase in this file; `-` reads standard input
     #[arg(long, value_name = "FILE|-")]
     pub(crate) passphrase_file: Option<PathBuf>,
-    /// Replace an unfinished request and its key
+    /// Replace a pending CSR and its key
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -113,13 +113,13 @@ pub(crate) struct RequestIssuer {
   certus cert issue --role server web-1 --ca team
       now the CA can issue: hosts that trust company.crt accept its certificates")]
 pub(crate) struct CompleteIssuer {
-    /// Signed certificate, PEM or DER, with or without its issuers; `-` reads standard input
+    /// Signed certificate, PEM or DER, with or without its chain; `-` reads standard input
     #[arg(value_name = "FILE|-")]
     pub(crate) cert: PathBuf,
-    /// File with the root and the certificates below it, if the first file does not contain them
+    /// File with the root and its intermediate CAs, if the first file does not contain them
     #[arg(long, value_name = "FILE")]
     pub(crate) root: Vec<PathBuf>,
-    /// CA directory with the request [default: certs]
+    /// CA directory with the CSR [default: certs]
     #[arg(
         short = 'o',
         long,

@@ -39,7 +39,7 @@ pub(crate) struct Issue {
     /// Purpose of the certificate
     #[arg(long)]
     pub(crate) role: CertificateUse,
-    /// Common name; also added as a DNS name if it is one [default for an agent: the host name]
+    /// Common name; also added as a DNS SAN if it is a DNS name [default for an agent: the host name]
     #[arg(value_name = "NAME", conflicts_with = "cn")]
     pub(crate) object: Option<String>,
     /// The same as NAME
@@ -50,7 +50,7 @@ pub(crate) struct Issue {
     pub(crate) subject: Option<Subject>,
     #[command(flatten)]
     pub(crate) names: SanArgs,
-    /// Let the cluster sign instead of a CA in files; --lifetime may be up to a year
+    /// Let the cluster sign instead of a file-based CA; --lifetime may be up to a year
     #[arg(long, conflicts_with_all = ["ca_key", "passphrase_file", "crl_url"])]
     pub(crate) cluster: bool,
     #[command(flatten)]
@@ -66,7 +66,7 @@ pub(crate) struct Issue {
     /// File with the passphrase of the PKCS#12 file; `-` reads standard input [default: ask]
     #[arg(long, value_name = "FILE|-", requires = "output_dir")]
     pub(crate) p12_passphrase_file: Option<PathBuf>,
-    /// Encrypt the PKCS#12 file weakly, for older versions of macOS, iOS, Android and Windows
+    /// Use weak encryption for the PKCS#12 file, which older macOS, iOS, Android and Windows need
     #[arg(long, requires = "output_dir")]
     pub(crate) legacy: bool,
     /// URL of the CRL to put into the certificate, http://…
@@ -98,7 +98,7 @@ Examples:
   certus cert check web.crt host-a.example.com:443 https://host-b.example.com
   certus cert check --starttls smtp mail.example.com:587
   certus cert check --due web-1.crt
-      is it past two thirds of its lifetime?"
+      checks whether two thirds of its lifetime have passed"
 )]
 pub(crate) struct CertCheck {
     /// Files, directories or servers [default: the CA directory]
@@ -123,10 +123,13 @@ pub(crate) struct CertCheck {
 #[derive(Args)]
 #[command(after_help = "`certus ca sign` is the same.
 
-The key is copied from the request. Names are copied only if --allow-name permits them; otherwise
-the certificate has those of --san, --dns and --ip. A server certificate without any of these
-options gets the common name. The subject is copied too, unless you give one, or its common name
-would pass for a user or a host that is not among the names. A client's subject keeps only its common name.
+The certificate gets these values:
+  public key  from the CSR
+  SANs        from the CSR if --allow-name permits them, otherwise from --san, --dns and --ip.
+              Without any of these options, a server certificate gets its common name as SAN.
+  subject     from --cn or --subject, otherwise from the CSR. The CSR's subject is not copied if
+              its common name could pass for a user or a host that is not among the SANs.
+              A client certificate keeps only the common name of the CSR's subject.
 
 Examples:
   certus cert sign web.csr --role server --dns web.example.com --ca certs
@@ -135,31 +138,31 @@ Examples:
   certus cert sign printer.csr --cluster --role server --dns printer.internal --lifetime 365d -o printer.crt
       the cluster signs, and `certus cluster status` warns 30 days before the certificate expires")]
 pub(crate) struct Sign {
-    /// Request, PEM or DER; `-` reads standard input
+    /// CSR, as PEM or DER; `-` reads standard input
     #[arg(value_name = "CSR|-")]
     pub(crate) csr: PathBuf,
     /// Purpose of the certificate
     #[arg(long)]
     pub(crate) role: CertificateUse,
-    /// Common name that replaces the request's subject
+    /// Common name that replaces the CSR's subject
     #[arg(long, visible_aliases = ["name", "id"], value_name = "NAME", conflicts_with = "subject")]
     pub(crate) cn: Option<String>,
-    /// Whole subject that replaces the request's
+    /// Whole subject that replaces the CSR's
     #[arg(long, value_name = "SUBJECT")]
     pub(crate) subject: Option<Subject>,
     #[command(flatten)]
     pub(crate) names: SanArgs,
-    /// Copy the request's names if each matches one of these: web.example.com, *.example.com, 10.0.0.0/8
+    /// Copy the CSR's SANs if each matches one of these: web.example.com, *.example.com, 10.0.0.0/8
     #[arg(long, value_name = "NAMES,…", value_delimiter = ',', conflicts_with_all = ["san", "dns", "ip"])]
     pub(crate) allow_name: Vec<NamePattern>,
-    /// Let the cluster sign instead of a CA in files; --lifetime may be up to a year
+    /// Let the cluster sign instead of a file-based CA; --lifetime may be up to a year
     #[arg(long, conflicts_with_all = ["ca_key", "passphrase_file", "crl_url"])]
     pub(crate) cluster: bool,
     #[command(flatten)]
     pub(crate) ca_args: CaSelection,
     #[command(flatten)]
     pub(crate) lifetime: LifetimeArgs,
-    /// File for the certificate and its issuers [default: standard output]
+    /// File for the certificate and its chain [default: standard output]
     #[arg(
         long = "output",
         short = 'o',
@@ -222,16 +225,16 @@ pub(crate) struct Verify {
     /// Check that the certificate may be used on this side of a connection
     #[arg(long)]
     pub(crate) purpose: Option<Side>,
-    /// Check that the certificate has this name: dns:X, ip:X, email:X, uri:X
+    /// Check that the certificate has this SAN: dns:X, ip:X, email:X, uri:X
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Vec<AltName>,
     /// Verify at this time [default: now]
     #[arg(long, value_name = "TIME")]
     pub(crate) at: Option<UnixTime>,
-    /// Most CA certificates between the certificate and the root, up to 6
+    /// Maximum number of intermediate CAs in the chain, up to 6
     #[arg(long, value_name = "N")]
     pub(crate) max_depth: Option<u8>,
-    /// Also check the rules for issuers: RFC 5280 sections 4 and 5, and the CA/Browser Forum's
+    /// Also check the rules that CAs must follow: RFC 5280 sections 4 and 5, and the CA/Browser Forum's
     #[arg(long)]
     pub(crate) strict: bool,
     #[command(flatten)]
@@ -241,8 +244,8 @@ pub(crate) struct Verify {
 /// `certus cert export`.
 #[derive(Args)]
 #[command(
-    after_help = "Reads PEM, DER, PKCS#7 and PKCS#12, and writes the format of --format, or that of the
-ending of --output: .pem, .crt (only the certificates), .key (only the key), .der, .p12 or .p7b.
+    after_help = "Reads PEM, DER, PKCS#7 and PKCS#12. Without --format, the extension of --output selects the format:
+.pem, .crt (only the certificates), .key (only the key), .der, .p12 or .p7b.
 
 Examples:
   certus cert export certs/host-a/server.crt --key certs/host-a/server.key --passphrase-file p --output host-a.p12
@@ -256,7 +259,7 @@ Examples:
   certus cert export certs/host-a/server.crt --der --output host-a.der"
 )]
 pub(crate) struct Export {
-    /// Certificate with its issuers, or a container
+    /// Certificate with its chain, or a PKCS#7 or PKCS#12 file
     #[arg(value_name = "FILE")]
     pub(crate) cert: PathBuf,
     /// Private key, if the file does not contain it; it must belong to the certificate
@@ -268,7 +271,7 @@ pub(crate) struct Export {
     /// File with roots to add
     #[arg(long, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
-    /// Output format [default: by the ending of --output, otherwise pkcs12]
+    /// Output format [default: by the extension of --output, otherwise pkcs12]
     #[arg(long, value_name = "FORM")]
     pub(crate) format: Option<ExportForm>,
     /// The same as --format der: only the first certificate

@@ -9,22 +9,22 @@ use crate::args::options::files::{CaSelection, LifetimeArgs, SanArgs};
 #[derive(Args)]
 #[command(group(ArgGroup::new("which").required(true).args(["objects", "all", "due"])))]
 #[command(
-    after_help = "For a CA in files. Nodes of a cluster renew by themselves, or at once with `certus cert
-rotate`.
+    after_help = "This command is for a file-based CA. Nodes of a cluster renew automatically, or at once with `certus
+cert rotate`.
 
-The new certificate has the subject, names, role, extensions, lifetime and key type of the old one.
-Its files are replaced and keep their owner, mode and ACL. The key is new, unless it is encrypted or
-not beside the certificate: then the same key is signed again. The old certificate stays valid until
-it expires, unless --revoke is given. If several intermediates are in use, each renews its own
-certificates; --ca FILE names another one.
+The new certificate has the subject, SANs, role, extensions, lifetime and key type of the old one.
+Its files are replaced and keep their owner, mode and ACL. It gets a new key, unless the old key is
+encrypted or not beside the certificate. The old certificate stays valid until it expires, unless
+you give --revoke. If several intermediate CAs are in use, each renews its own certificates; --ca
+FILE selects another one.
 
 Exits with 0 if everything was renewed or nothing was due, with 3 if a renewal failed. With --due it
-also exits with 3 if certificates end with their CA soon, and names the command that replaces it.
+also exits with 3 if certificates will soon expire with their CA, and prints how to replace the CA.
 
 Examples:
   certus cert renew host-a --ca certs
   certus cert renew host-a --ip 10.0.0.9 --ca certs
-      adds an address; to remove names, use `certus cert issue --force`
+      adds an IP SAN; to remove SANs, use `certus cert issue --force`
   certus cert renew --due --ca certs
       past two thirds of their lifetime, or issued by a CA that was replaced; run it once a day
   certus cert renew --all --ca certs
@@ -50,7 +50,7 @@ pub(crate) struct Renew {
     /// Change the key type: p256, p384, ed25519, rsa2048, rsa3072, rsa4096
     #[arg(long, value_name = "TYPE")]
     pub(crate) key_type: Option<KeyType>,
-    /// Revoke the former certificates, and update all.crl if the CA has it
+    /// Revoke the previous certificates, and update all.crl if the CA has that file
     #[arg(long)]
     pub(crate) revoke: bool,
     #[command(flatten)]

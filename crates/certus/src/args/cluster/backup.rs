@@ -19,10 +19,10 @@ Examples:
   certus cluster backup /mnt/safe/prod-$(date +%F).backup --passphrase-file backup.pass --json
       for a timer: prints revision, generation, rows, bytes, sha256 and duration
   certus cluster backup /mnt/safe --keep 14 --passphrase-file backup.pass
-      a new file, beside the 13 before it of this manager"
+      writes a new file, and keeps this manager's 13 previous backups"
 )]
 pub(crate) struct Backup {
-    /// File to write; in a directory, a file named by the time, the cluster and the manager
+    /// File to write, or a directory: the file name then has the time, the cluster and the manager
     #[arg(value_name = "FILE|DIR")]
     pub(crate) file: PathBuf,
     /// Keep only this many backups of this manager in the directory; older ones are removed once the new one is complete
@@ -42,9 +42,10 @@ pub(crate) struct Backup {
 /// `certus cluster restore`.
 #[derive(Args)]
 #[command(
-    after_help = "Creates the only manager of a new generation of the cluster. Nodes go on serving, and return
-what was withdrawn after the backup. The issuers of the other managers retire, and all tokens become
-invalid. Admission rules, workloads and ACME accounts are suspended until `certus approve --restored`.
+    after_help = "Takes the cluster back to the time of the backup, as a new generation with one manager. Nodes keep
+serving, and send it the revocations and blocks from after the backup. The intermediate CAs of the
+other managers are retired, and all join tokens become invalid. Join rules, workload rules and ACME
+accounts are suspended until you run `certus approve --restored`.
 
 A dry run restores into a directory below $TMPDIR, and removes it again.
 
@@ -53,12 +54,12 @@ Examples:
       passes only if the restore would, and shows the content; changes nothing
   certus cluster restore prod.backup --data-dir m1 --passphrase-file backup.pass --dry-run
   certus cluster restore prod.backup --data-dir m1 --passphrase-file backup.pass --distrust m3
-      m3 was stolen
+      m3 is compromised
   certus cluster restore prod.backup --drill --data-dir drill --passphrase-file backup.pass
       a drill beside the running cluster"
 )]
 pub(crate) struct Restore {
-    /// Backup file; in a directory with the backups of one cluster, the newest one that is named by its time
+    /// Backup file, or a directory with one cluster's backups: the newest by the time in its name is used
     #[arg(value_name = "FILE|DIR")]
     pub(crate) file: PathBuf,
     /// Data directory of the restored manager; must be empty or absent [default: $CERTUS_HOME/manager]
@@ -70,16 +71,18 @@ pub(crate) struct Restore {
     /// Show what the restore would do, and change nothing
     #[arg(long, conflicts_with = "verify")]
     pub(crate) dry_run: bool,
-    /// Practise: the manager listens on loopback only, has no webhook, and serves no node of the real cluster
+    /// Practise a restore: the manager listens on loopback only, has no webhook, and serves no node of the real cluster
     #[arg(long, requires = "data_dir")]
     pub(crate) drill: bool,
-    /// Distrust the issuers of this manager, because it may have been stolen. Repeat the option for each
+    /// Distrust the intermediate CAs of this manager, because it may be compromised; may be repeated
     #[arg(long, value_name = "ID")]
     pub(crate) distrust: Vec<NodeId>,
-    /// Number of the new generation, if a clock was wrong: `cluster status` names it [default: the time in seconds]
+    /// Number of the new generation, if a clock was wrong: `cluster status` shows which to use [default: the time
+    /// in seconds]
     #[arg(long, value_name = "N")]
     pub(crate) generation: Option<u64>,
-    /// Bring the offline root's key in this file or PKCS#11 token online; needed if the issuers in the backup are too old
+    /// Bring the offline root's key online from this file or PKCS#11 URI; needed if the backup's intermediate CAs
+    /// are too old
     #[arg(long, value_name = "FILE|URI")]
     pub(crate) root_key: Option<PathBuf>,
     /// File with the passphrase of the root's key [default: $CERTUS_PASSPHRASE, or prompt]
@@ -94,18 +97,21 @@ pub(crate) struct Restore {
     /// File with the unlock key for the restored manager [default with autolock: the backup's passphrase]
     #[arg(long, value_name = "FILE")]
     pub(crate) unlock_file: Option<PathBuf>,
-    /// PKCS#11 token for the issuers' keys, or the word `file` [default: as in the backup]
+    /// PKCS#11 token for the keys of the intermediate CAs, or the word `file` [default: as in the backup]
     #[arg(long, value_name = "URI|file")]
     pub(crate) issuer_key: Option<KeyPlace>,
 }
 
 /// `certus cluster recover`.
 #[derive(Args)]
-#[command(after_help = "For a cluster that permanently lost half of its managers or more. Stop the remaining
-managers and run this on the one with the highest term, then log entry (--dry-run). The cluster
-continues with what this manager knows; entries that only the lost managers had are gone. The lost
-managers must never start again, or there would be two clusters with one name, so the command
-refuses while one of them answers. If a lost machine may boot again, run `systemctl disable --now
+#[command(
+    after_help = "Use it if the cluster has permanently lost its quorum: half of its managers or more. Stop the
+remaining managers, and compare their Raft logs with --dry-run. Then run the command on the manager
+with the highest term; if terms are equal, on the one with the highest log entry. Entries that only
+the lost managers had are gone.
+
+If a lost manager started again, there would be two clusters with one name. So the command refuses
+while one of them answers. If a lost machine may boot again, run `systemctl disable --now
 certus-manager` there.
 
 Examples:
@@ -113,7 +119,8 @@ Examples:
       shows what would be lost, and asks for confirmation
   certus cluster recover --data-dir m1 --dry-run
   certus cluster recover --data-dir m1 --yes
-  certus manager start --data-dir m1")]
+  certus manager start --data-dir m1"
+)]
 pub(crate) struct Recover {
     /// Data directory of the remaining manager [default: $CERTUS_HOME/manager]
     #[arg(long, value_name = "DIR")]
@@ -124,8 +131,8 @@ pub(crate) struct Recover {
     /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
-    /// Continue although this manager still answers; until you stop it, it runs as a second cluster of
-    /// this name. Repeat the option for each
+    /// Continue although this manager still answers; until you stop it, it runs as a second cluster with the same
+    /// name; may be repeated
     #[arg(long, value_name = "ID")]
     pub(crate) abandon: Vec<String>,
 }

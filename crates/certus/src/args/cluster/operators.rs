@@ -10,7 +10,7 @@ use crate::args::token::OrDefault;
 
 /// `certus cluster operators`.
 #[derive(Args)]
-#[command(after_help = "`certus approve` and `certus cluster operators create` make operators.
+#[command(after_help = "`certus approve` and `certus cluster operators create` add operators.
 
 Examples:
   certus cluster operators
@@ -24,40 +24,43 @@ pub(crate) struct Operators {
 /// The commands of `certus cluster operators`.
 #[derive(Subcommand)]
 pub(crate) enum OperatorsCommand {
-    /// List the operators and what they may do
+    /// List the operators and their permission levels
     #[command(after_help = "Examples:
   certus cluster operators list --json")]
     List,
     /// Create an operator's identity, on a manager's machine
     #[command(alias = "new")]
     Create(Operator),
-    /// Change what an operator may do
+    /// Change an operator's permission level
     #[command(after_help = "Examples:
   certus cluster operators grant ann read")]
     Grant {
         /// Id of the operator
         #[arg(value_name = "ID")]
         id: String,
-        /// What the operator may do
+        /// The new permission level
         #[arg(value_name = "GRANT")]
         grant: GrantWord,
         /// Show what it would do, and change nothing
         #[arg(long)]
         dry_run: bool,
     },
-    /// Revoke an operator's certificates, close her open tokens, and block her
-    #[command(after_help = "The nodes, operators and ACME accounts that she admitted stay, and are listed.
+    /// Revoke an operator's certificates and usable join tokens, and block the operator
+    #[command(
+        after_help = "The nodes, operators and ACME accounts that she enrolled keep their access. The command lists them.
 
 Examples:
   certus cluster operators remove ann
   certus cluster operators remove ann@example.org
   certus cluster operators remove ann --compromised --dry-run
-      her key may be stolen: shows which operators would be revoked, and which accounts suspended")]
+      shows which operators it would revoke, and which ACME accounts it would suspend"
+    )]
     Remove {
         /// Id of the operator, or the e-mail address that she logs in with
         #[arg(value_name = "ID|ADDRESS")]
         id: String,
-        /// Her key may be stolen: also revoke the operators and suspend the ACME accounts that she created or changed
+        /// The operator's key may be compromised: also revoke the operators and suspend the ACME accounts that she
+        /// created or changed
         #[arg(long, alias = "emergency")]
         compromised: bool,
         /// Show what it would do, and change nothing
@@ -72,53 +75,53 @@ Examples:
 #[derive(Args)]
 #[command(after_help = "Without options it shows the settings.
 
-Lifetimes apply to the next certificate of each holder; `certus cert rotate --all` renews the nodes now.
-Issuers must live three times as long as any certificate that they sign.
+A new lifetime applies from each certificate's next renewal; `certus cert rotate --all` renews the
+nodes now. Intermediate CAs must live three times as long as any certificate that they sign.
 
 Examples:
   certus cluster set --leaf-lifetime 7d --operator-lifetime 30d
   certus cluster set --key-type rsa2048
-      every manager replaces its issuers, for nodes and for services
+      every manager replaces its intermediate CAs, for nodes and for applications
   certus cluster set --node-subject role/id
       new certificates of nodes have the common name worker/web-1, not web-1
   certus cluster set --recover-within 7d
-      a worker that was off for longer waits for `certus approve`
+      a worker whose certificate expired longer ago waits for `certus approve`
   certus cluster set --recover-within 1h --forget-after 1d
-      for machines that exist for hours: they leave the lists by themselves
+      for short-lived machines: they are removed automatically
   certus cluster set --url http://ca.internal:7444
-      certificates say where their revocation list is; --url '' ends that
+      new certificates contain the URL of their CRL; --url '' turns that off
   certus cluster set --notify-file webhook.txt
-      the URL in this file gets each alarm when it begins and ends
+      calls the webhook in this file when an alarm begins and when it ends
   certus cluster set --notify-file webhook.txt --notify-format teams")]
 pub(crate) struct SetPolicy {
-    /// Lifetime of the certificates of nodes and services, unless their token has another
+    /// Lifetime of node and application certificates, unless their token's settings have another
     #[arg(long, value_name = "TIME")]
     pub(crate) leaf_lifetime: Option<Lifetime>,
     /// Lifetime of the certificates of operators
     #[arg(long, value_name = "TIME|default")]
     pub(crate) operator_lifetime: Option<OrDefault>,
-    /// Lifetime of new issuers
+    /// Lifetime of new intermediate CAs
     #[arg(long, value_name = "TIME")]
     pub(crate) issuer_lifetime: Option<Lifetime>,
-    /// Key type of issuers and managers; workers and services choose their own
+    /// Key type of intermediate CAs and managers; workers and applications choose their own
     #[arg(long, value_name = "TYPE", value_parser = ["p256", "p384", "ed25519", "rsa2048", "rsa3072", "rsa4096"])]
     pub(crate) key_type: Option<String>,
-    /// Common name of nodes and operators; other programs take a bare id for a user or a host
+    /// Form of the common name of nodes and operators; applications may mistake a bare id for a user or host name
     #[arg(long, value_name = "FORM", value_parser = ["role/id", "id"])]
     pub(crate) node_subject: Option<String>,
-    /// How long after its expiry a worker's certificate can still be renewed; `never` leaves that to you
+    /// How long after its expiry a worker's certificate can still be renewed; with `never`, an operator must approve
     #[arg(long, value_name = "TIME|never", value_parser = recover_within)]
     pub(crate) recover_within: Option<Lifetime>,
-    /// How long after its expiry a worker is removed; `never` leaves that to you
+    /// How long after its certificate expires a worker is removed; with `never`, you remove workers yourself
     #[arg(long, value_name = "TIME|never", value_parser = forget_after)]
     pub(crate) forget_after: Option<ForgetAfter>,
-    /// Address of the managers for programs that check certificates, which new certificates contain
+    /// Base URL of the managers' CRLs and OCSP responder, which new certificates contain
     #[arg(long, value_name = "http://HOST", value_parser = published_at)]
     pub(crate) url: Option<PublishedAt>,
     /// File with the URL of a webhook for alarms, and optionally its signing secret; `-` reads standard input
     #[arg(long, value_name = "FILE|-")]
     pub(crate) notify_file: Option<std::path::PathBuf>,
-    /// Form of its messages [default: that of the chat service in the URL, else json]
+    /// Format of the webhook's messages [default: that of the chat service in the URL, else json]
     #[arg(long, value_name = "FORMAT", requires = "notify_file", value_parser = ["json", "slack", "teams", "google-chat"])]
     pub(crate) notify_format: Option<String>,
     /// Remove the webhook

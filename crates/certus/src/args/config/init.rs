@@ -13,7 +13,7 @@ use crate::args::options::files::LifetimeArgs;
 
 With --ca-key alone, the CA's certificate is derived from its key: agents with the same CA key
 trust each other, also those of `certus cert issue`. With --ca-pem too, the CA's existing
-certificate is used, which other programs can verify.
+certificate is used, which applications can verify.
 
 Examples:
   certus init --wizard
@@ -49,7 +49,7 @@ pub(crate) struct InitAgent {
     /// CA certificate to put into the configuration
     #[arg(long, value_name = "FILE")]
     pub(crate) ca_pem: Option<PathBuf>,
-    /// Certificate of the agent, followed by its issuers
+    /// Certificate of the agent, followed by its chain
     #[arg(long, value_name = "FILE", requires_all = ["ca_pem", "key_pem"], conflicts_with = "ca_key")]
     pub(crate) cert_pem: Option<PathBuf>,
     /// Private key of the agent
@@ -61,10 +61,10 @@ pub(crate) struct InitAgent {
     /// File with the passphrase of the CA's key; `-` reads standard input
     #[arg(long, value_name = "FILE|-", requires = "ca_key")]
     pub(crate) passphrase_file: Option<PathBuf>,
-    /// DNS names of the agent's certificate [default: its name, if it is a DNS name]
+    /// DNS SANs of the agent's certificate [default: its name, if it is a DNS name]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', requires = "ca_key")]
     pub(crate) dns: Vec<String>,
-    /// IP addresses of the agent's certificate
+    /// IP SANs of the agent's certificate
     #[arg(long, value_name = "IP,…", value_delimiter = ',', requires = "ca_key")]
     pub(crate) ip: Vec<String>,
     #[command(flatten)]

@@ -14,7 +14,7 @@ const KEY_CHARS_MAX: usize = 253;
 #[derive(Args)]
 #[command(
     after_help = "Creates the objects that do not exist. Other keys of an object stay as they are, so several
-programs can write to the same one. Run it again after a change of the files.
+applications can write to the same one. Run it again after a change of the files.
 
 A ConfigMap is public: a file with a private key or a token is refused there, and belongs in a
 Secret. All files are checked before anything is written.

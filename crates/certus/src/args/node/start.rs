@@ -39,7 +39,7 @@ pub(crate) enum AgentCommand {
   certus manager start --data-dir m1 --listen 10.0.9.1:7443 --manager 10.0.9.2:7443,10.0.9.3:7443
       after the managers moved: the addresses of the others
   certus manager start --data-dir m1 --service-account shop/web
-      admits the Kubernetes pods with this service account as workers")]
+      lets the Kubernetes pods with this service account join as workers")]
 pub(crate) struct StartManager {
     #[command(flatten)]
     pub(crate) daemon: DaemonArgs,
@@ -49,14 +49,15 @@ pub(crate) struct StartManager {
     /// New address at which other machines reach it
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: Option<String>,
-    /// PKCS#11 token for its issuers' keys, or the word `file`; issuers elsewhere are replaced [default: as before]
+    /// PKCS#11 token for the keys of its intermediate CAs, or the word `file`; intermediates with keys elsewhere
+    /// are replaced [default: as before]
     #[arg(long, value_name = "URI|file", env = "CERTUS_ISSUER_KEY", hide_env_values = true)]
     pub(crate) issuer_key: Option<KeyPlace>,
     /// File with the unlock key; `-` reads standard input [env: CERTUS_PASSPHRASE; default:
     /// wait for `certus node unlock`]
     #[arg(long, value_name = "FILE|-")]
     pub(crate) passphrase_file: Option<PathBuf>,
-    /// Also write the cluster's audit log to this file, one JSON object a line, or to `syslog`
+    /// Also write the cluster's audit log to this file, one JSON object per line, or to `syslog`
     #[arg(long, value_name = "FILE|syslog")]
     pub(crate) audit_log: Option<AuditLog>,
     /// Trust this machine's clock although it is far ahead of the last log entry
@@ -76,12 +77,12 @@ pub(crate) struct StartManager {
   certus worker start --manager 10.0.0.7:7443 --token-file web-1.token --id web-1 --data-dir w1
       joins and runs
   certus worker start --data-dir w1 --config certus.yaml
-      starts again: needs no token and remembers the managers' addresses
+      starts again: needs no join token and remembers the managers' addresses
   certus token create --role worker | certus worker start --manager 10.0.0.7:7443 --token-file -
   certus worker start --manager certus://10.0.0.7:7443#b8ed0c1f5f4a4a3d9a0c7d2b6e1f0a9c --id web-2
-      no token: an operator approves the code in the log
+      no join token: an operator approves the code that the worker logs
   certus worker start --manager certus://ADDR#PIN --oidc gcp
-      by an admission rule; every start needs --oidc, because the worker renews with it
+      through an OIDC join rule; every start needs --oidc, because each renewal needs a JWT
   certus worker start --manager certus://ADDR#PIN --service-account-token /run/certus/token
       in a pod: a projected token with the audience `certus`; the node is called POD.NAMESPACE")]
 pub(crate) struct StartWorker {
@@ -89,31 +90,35 @@ pub(crate) struct StartWorker {
     pub(crate) daemon: DaemonArgs,
     #[command(flatten)]
     pub(crate) proxy: ProxyArgs,
-    /// Leave the files of `certificates` and `publish` to `certus deliver`, which has this --delivery-dir [env: CERTUS_DELIVERY_DIR]
+    /// Let `certus deliver` write the files of `certificates` and `publish`; give both the same --delivery-dir
+    /// [env: CERTUS_DELIVERY_DIR]
     #[arg(long, value_name = "DIR", env = "CERTUS_DELIVERY_DIR", hide_env = true)]
     pub(crate) delivery_dir: Option<PathBuf>,
     /// File with the join token; `-` reads standard input [env: CERTUS_TOKEN; default: prompt]
     #[arg(long, value_name = "FILE|-", conflicts_with = "token")]
     pub(crate) token_file: Option<PathBuf>,
-    /// The token itself; other users of this machine can see it in the process list
+    /// The join token itself; other users of this machine can see it in the process list
     #[arg(long, value_name = "TOKEN")]
     pub(crate) token: Option<String>,
-    /// Join without a token: pin of the cluster, or --manager certus://HOST:PORT#PIN; an operator approves
+    /// Root fingerprint of the cluster, to join by an operator's approval instead of a join token; the same as
+    /// --manager certus://HOST:PORT#PIN
     #[arg(long, value_name = "HEX", conflicts_with_all = ["token", "token_file"])]
     pub(crate) pin: Option<Pin>,
-    /// Join with the token of this Kubernetes pod's service account; needs the pin of the cluster too
+    /// Join with the JWT of this Kubernetes pod's service account; also needs the root fingerprint
     #[arg(long, value_name = "FILE", conflicts_with_all = ["token", "token_file", "id"])]
     pub(crate) service_account_token: Option<PathBuf>,
-    /// Join and renew with a token from file:PATH, env:NAME, command:LINE, github, gcp or azure; needs the pin too. The rule gives the id [env: CERTUS_OIDC]
+    /// Join and renew with a JWT from file:PATH, env:NAME, command:LINE, github, gcp or azure; also needs the root
+    /// fingerprint. The join rule sets the id [env: CERTUS_OIDC]
     #[arg(long, env = "CERTUS_OIDC", hide_env = true, value_name = "SOURCE", value_parser = SourceParser, conflicts_with_all = ["token", "token_file", "id", "service_account_token"])]
     pub(crate) oidc: Option<TokenSource>,
-    /// Audience of the tokens to request [env: CERTUS_OIDC_AUDIENCE; default: spiffe://CLUSTER]
+    /// Audience of the JWTs to request [env: CERTUS_OIDC_AUDIENCE; default: spiffe://CLUSTER]
     #[arg(long, env = "CERTUS_OIDC_AUDIENCE", hide_env = true, value_name = "AUDIENCE", requires = "oidc")]
     pub(crate) oidc_audience: Option<String>,
-    /// The admission rule, if several match the token [env: CERTUS_RULE]
+    /// The OIDC join rule to use, if several match the JWT [env: CERTUS_RULE]
     #[arg(long, env = "CERTUS_RULE", hide_env = true, value_name = "NAME", requires = "oidc")]
     pub(crate) rule: Option<NodeId>,
-    /// Answer kubelet's probes and hooks of a service on loopback, at port 7446: PORT, PORT/PATH, https:PORT/PATH or grpc:PORT/SERVICE; may be repeated
+    /// Relay the kubelet's probes and hooks from port 7446 to a service on loopback: PORT, PORT/PATH,
+    /// https:PORT/PATH or grpc:PORT/SERVICE; may be repeated
     #[arg(long, value_name = "PORT[/PATH]")]
     pub(crate) probe: Vec<certus_kubernetes::probes::Probe>,
     /// Id of the node [default: the host name]
@@ -174,7 +179,7 @@ pub(crate) struct ProxyArgs {
     /// YAML configuration: listeners, peers and more
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Roots for peers whose address is a URL that names none [env: CERTUS_CA_BUNDLE; default: the system's]
+    /// Roots for peers whose address is a URL that names no roots [env: CERTUS_CA_BUNDLE; default: the system's]
     #[arg(long, value_name = "FILE")]
     pub(crate) ca_bundle: Option<PathBuf>,
     /// Whether clients of listeners must have a certificate; replaces `mtls` of the configuration

@@ -8,16 +8,16 @@ use clap::Args;
 /// `certus cluster root request`.
 #[derive(Args)]
 #[command(
-    after_help = "The request is for the root that signs now. It changes nothing, and contains no secret.
+    after_help = "The CSR is for the cluster's active root, and contains no secret. The command changes nothing.
 
 Examples:
   certus cluster root request --output prod.csr
-      also prints what to ask the company for
+      also prints what to ask of the external CA
   certus cluster root request --output prod.csr --root-key /media/safe/prod-root.key
-      the root's key is offline: it signs the request here"
+      if the root's key is offline: signs the CSR on this machine"
 )]
 pub(crate) struct RequestRoot {
-    /// Output file for the request; `-` is standard output
+    /// Output file for the CSR; `-` is standard output
     #[arg(short, long, alias = "out", value_name = "FILE|-", default_value = "-")]
     pub(crate) output: PathBuf,
     /// The offline root's key: the file that `take-offline` wrote, or a PKCS#11 URI
@@ -34,8 +34,9 @@ pub(crate) struct RequestRoot {
 /// `certus cluster root complete`.
 #[derive(Args)]
 #[command(
-    after_help = "Nodes present the longer chain within seconds, and services after their next renewal. Nodes still trust
-only the cluster's root. An answer that OpenSSL, GnuTLS, Java or Go would refuse is refused.
+    after_help = "Nodes present the longer chain within seconds, and applications after their next renewal. Nodes
+still trust only the cluster's root. The command refuses a certificate that OpenSSL, GnuTLS, Java or
+Go would refuse.
 
 Examples:
   certus cluster root complete prod.crt --root company.pem
@@ -43,22 +44,23 @@ Examples:
       checks a file that has the whole chain"
 )]
 pub(crate) struct CompleteRoot {
-    /// The company's answer, as PEM, DER or PKCS#7; `-` reads standard input
+    /// The certificate that the external CA signed, as PEM, DER or PKCS#7; `-` reads standard input
     #[arg(value_name = "FILE|-")]
     pub(crate) cert: PathBuf,
-    /// File with the company's root or intermediates, unless the answer has them; can be repeated
+    /// File with the external root CA or its intermediates, if the first file lacks them; may be repeated
     #[arg(long, value_name = "FILE")]
     pub(crate) root: Vec<PathBuf>,
-    /// Go on issuing for names outside the company's name constraints; its programs refuse those certificates
+    /// Keep issuing for SANs outside the external CA's name constraints; applications that trust only that CA
+    /// refuse those certificates
     #[arg(long)]
     pub(crate) allow_other_names: bool,
-    /// Confirm that no program has only a root that it no longer finds in the chains
+    /// Confirm that no application depends on a root that the new chains no longer lead to
     #[arg(long)]
     pub(crate) yes: bool,
     /// How long to wait until all connected nodes present the chain
     #[arg(long, value_name = "TIME", default_value = "30s")]
     pub(crate) timeout: Lifetime,
-    /// Check the answer, and change nothing
+    /// Check the certificate, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
@@ -66,14 +68,15 @@ pub(crate) struct CompleteRoot {
 /// `certus cluster root remove-signature`.
 #[derive(Args)]
 #[command(
-    after_help = "Programs that trust only the company no longer accept the cluster, and its name constraints no longer
-apply. The company's certificate stays valid until the company revokes it.
+    after_help = "Applications that trust only the external root CA then refuse the cluster's certificates, and that
+CA's name constraints no longer apply. The certificate that it signed stays valid until it revokes
+that certificate.
 
 Examples:
   certus cluster root remove-signature --yes"
 )]
 pub(crate) struct RemoveSignature {
-    /// Confirm that no program needs the signature
+    /// Confirm that no application needs the signature
     #[arg(long, required = true)]
     pub(crate) yes: bool,
     /// How long to wait until no connected node presents it

@@ -22,7 +22,7 @@ pub(crate) struct CaSelection {
 /// The lifetime of a certificate.
 #[derive(Args, Clone, Copy, Default)]
 pub(crate) struct LifetimeArgs {
-    /// Lifetime: 90d, 36h, 10y
+    /// Lifetime of the certificate: 90d, 36h, 10y
     #[arg(long, alias = "ttl", value_name = "TIME", conflicts_with = "days")]
     lifetime: Option<Lifetime>,
     /// Lifetime in days
@@ -40,16 +40,16 @@ impl LifetimeArgs {
 /// The names of a certificate besides its common name.
 #[derive(Args, Clone, Default)]
 pub(crate) struct SanArgs {
-    /// Names: web.internal, 10.0.0.7, or with their type dns:X, ip:X, email:X, uri:X
+    /// SANs: web.internal, 10.0.0.7, or with their type dns:X, ip:X, email:X, uri:X
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub(crate) san: Vec<AltName>,
-    /// DNS names
+    /// DNS SANs
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub(crate) dns: Vec<String>,
-    /// IP addresses
+    /// IP address SANs
     #[arg(long, value_name = "IP,…", value_delimiter = ',')]
     pub(crate) ip: Vec<String>,
-    /// E-mail addresses
+    /// E-mail address SANs
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',')]
     pub(crate) email: Vec<String>,
 }

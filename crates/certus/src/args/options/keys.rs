@@ -50,25 +50,25 @@ Examples:
 pub(crate) enum RootCommand {
     /// Write the root's key to an encrypted file or a PKCS#11 token, and delete it from the cluster
     TakeOffline(TakeOffline),
-    /// Give the managers the root's key again, and sign the next issuers
+    /// Give the managers the root's key again, and sign the next intermediate CAs
     BringOnline(BringOnline),
     /// Replace the root while the cluster runs; nodes keep their certificates
     Rotate(RotateRoot),
-    /// Write a request with which your company's CA signs the root
+    /// Write a CSR, so that an external root CA can sign the cluster's root
     Request(RequestRoot),
-    /// Install the company's answer: programs that trust the company then accept the cluster
+    /// Install the certificate that the external CA signed: applications that trust that CA then accept the cluster
     Complete(CompleteRoot),
-    /// Stop presenting the company's signature
+    /// Stop presenting the certificate that the external CA signed
     RemoveSignature(RemoveSignature),
-    /// Stop accepting certificates of the CA that `cluster init --from-ca` adopted
+    /// Stop accepting certificates of the CA that `cluster init --from-ca` imported
     DistrustAdopted(DistrustAdopted),
 }
 
 /// `certus cluster root distrust-adopted`.
 #[derive(Args)]
 #[command(
-    after_help = "Connections of clients with such a certificate are closed. Programs that trust only the
-adopted CA no longer accept the cluster's nodes.
+    after_help = "Connections of clients with such a certificate are terminated. Applications that trust only the
+imported CA no longer accept the cluster's nodes.
 
 Examples:
   certus cert list --adopted
@@ -76,7 +76,7 @@ Examples:
   certus cluster root distrust-adopted --yes"
 )]
 pub(crate) struct DistrustAdopted {
-    /// Confirm that the certificates of the adopted CA are no longer needed
+    /// Confirm that the certificates of the imported CA are no longer needed
     #[arg(long, required = true)]
     pub(crate) yes: bool,
     /// How long to wait until all connected nodes reject them
@@ -87,58 +87,61 @@ pub(crate) struct DistrustAdopted {
 /// `certus cluster root rotate`.
 #[derive(Args)]
 #[command(
-    after_help = "Nodes trust the new root within seconds. Connections stay open, and nodes that are away
-follow when they are back. The former root stays trusted for --overlap, so that you can undo the
-rotation and renew files of other programs; `certus cluster status` shows until when.
+    after_help = "Connected nodes trust the new root within seconds, and offline nodes when they reconnect.
+Connections stay open. The previous root stays trusted for --overlap, so that you can undo the
+rotation and update the files of applications; `certus cluster status` shows until when.
 
 Examples:
   certus cluster root rotate
   certus cluster root rotate --finish
-      trusts only the new root, once all ACME services and pods have renewed; --force does not wait
+      trusts only the new root, once all ACME clients and pods have renewed; --force does not wait
   certus cluster root rotate --root-key-type p384 --dry-run
       shows who is affected
   certus cluster root rotate --undo
-      the former root signs again
+      the previous root signs again
   certus cluster root rotate --root-key /media/safe/prod-root.key
-      the root's key is offline: it signs the new root here, and stays in its file
+      if the root's key is offline: signs the new root on this machine; the key stays offline
   certus cluster root rotate --new-root-key 'pkcs11:token=safe;object=root?pin-source=pin' --data-dir m1
       generates the new root's key in a PKCS#11 token of this manager
   certus cluster root rotate --compromised --yes
-      somebody else has the root's key: it is not trusted any more, and its tokens are void"
+      if an attacker has the root's key: distrusts that root, and invalidates its join tokens"
 )]
 #[command(group(clap::ArgGroup::new("confirmed").args(["yes", "dry_run"]).multiple(true)))]
 pub(crate) struct RotateRoot {
-    /// Trust only the new root, as soon as no service or pod needs the former one
+    /// Trust only the new root, as soon as no application or pod needs the previous one
     #[arg(long, conflicts_with_all = ["undo", "compromised", "root_key"])]
     pub(crate) finish: bool,
-    /// With --finish: do not wait for services and pods, which are refused until they renew, or for the company's signature
+    /// With --finish: do not wait for applications and pods, which are refused until they renew, or for the
+    /// external CA's signature
     #[arg(long, requires = "finish")]
     pub(crate) force: bool,
     /// Key type of the new root: p256, p384, ed25519, rsa2048, rsa3072 or rsa4096 [default: that of the current root]
     #[arg(long, value_name = "TYPE", conflicts_with_all = ["finish", "undo"], value_parser = key_type_name)]
     pub(crate) root_key_type: Option<String>,
-    /// PKCS#11 URI of the new root's key, or the word `file` [default: where the current one is; none if that is in a token, and offline or compromised]
+    /// PKCS#11 URI of the new root's key, or the word `file`; required if the current key is in an HSM and is
+    /// offline or compromised [default: where the current key is]
     #[arg(long, value_name = "URI|file", conflicts_with_all = ["finish", "undo"])]
     pub(crate) new_root_key: Option<KeyPlace>,
-    /// With --new-root-key: data directory of the manager on this machine that has the token [default: $CERTUS_HOME/manager]
+    /// With --new-root-key: data directory of the manager on this machine that has the HSM [default:
+    /// $CERTUS_HOME/manager]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Subject of the new root, if a company prescribes one: 'CN=prod root 2,O=Example'
+    /// Subject of the new root, if an external CA prescribes one: 'CN=prod root 2,O=Example'
     #[arg(long, value_name = "DN", conflicts_with_all = ["finish", "undo"])]
     pub(crate) subject: Option<Subject>,
-    /// Encode the subject with UTF8Strings, if the company's CA does
+    /// Encode the subject with UTF8Strings, if the external CA does
     #[arg(long, requires = "subject")]
     pub(crate) utf8: bool,
-    /// Let the former root sign again
+    /// Let the previous root sign again
     #[arg(long, conflicts_with_all = ["compromised", "root_key"])]
     pub(crate) undo: bool,
-    /// Replace the root at once, because its key was stolen
+    /// Replace the root at once, because its key is compromised
     #[arg(long, alias = "emergency", requires = "confirmed", conflicts_with = "root_key")]
     pub(crate) compromised: bool,
-    /// Confirm that other programs must get the new root now
+    /// Confirm that applications must get the new root now
     #[arg(long)]
     pub(crate) yes: bool,
-    /// How long the former root stays trusted
+    /// How long the previous root stays trusted
     #[arg(long, value_name = "TIME", default_value_t = defaults::ROOT_OVERLAP)]
     pub(crate) overlap: Lifetime,
     /// The offline root's key: the file that `take-offline` wrote, or a PKCS#11 URI
@@ -148,7 +151,7 @@ pub(crate) struct RotateRoot {
     /// prompt]
     #[arg(long, value_name = "FILE|-", requires = "root_key")]
     pub(crate) passphrase_file: Option<PathBuf>,
-    /// How long to wait for other programs, and then for the nodes
+    /// How long to wait for applications, and then for the nodes
     #[arg(long, value_name = "TIME", default_value = "30s")]
     pub(crate) timeout: Lifetime,
     /// Show what it would do, and change nothing
@@ -201,13 +204,13 @@ pub(crate) struct Unlock {
 /// `certus cluster root take-offline`.
 #[derive(Args)]
 #[command(
-    after_help = "The file is PKCS#8, encrypted with a passphrase; `certus key` and openssl can read it. It
-is read back before the key is deleted from the cluster. Issuers that were signed ahead keep
-working: `certus cluster status` shows until when, and the manager logs a warning in time. Run it
-as the manager's user, while it runs.
+    after_help = "The file is PKCS#8, encrypted with a passphrase; `certus key` and openssl can read it. It is read
+back before the key is deleted from the cluster. Intermediate CAs that were signed in advance keep
+working: `certus cluster status` shows until when, and the manager logs a warning in time. Run the
+command as the manager's user, while the manager runs.
 
-Every manager deletes the data key that decrypts the root's key. All managers must be online for
-that, except those in --leave-key-at.
+The cluster stores the root's key encrypted, and each manager must delete its copy of the encryption
+key. So all managers must be online, except those in --leave-key-at.
 
 Examples:
   certus cluster root take-offline /media/safe/prod-root.key --data-dir m1
@@ -215,10 +218,10 @@ Examples:
   certus cluster root take-offline prod-root.key --data-dir m1 --passphrase-file pass
   certus key info prod-root.key --passphrase-file pass
   certus cluster root take-offline 'pkcs11:token=safe;object=root' --data-dir m1
-      copies the key into a PKCS#11 token, which never gives it out"
+      copies the key into a PKCS#11 token, from which it cannot be exported"
 )]
 pub(crate) struct TakeOffline {
-    /// Output file for the root's key, mode 0600, or its PKCS#11 URI; not needed if the key is in a token already
+    /// Output file for the root's key, mode 0600, or its PKCS#11 URI; not needed if the key is already in an HSM
     #[arg(value_name = "FILE|URI")]
     pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
@@ -244,7 +247,7 @@ Examples:
   certus cluster root bring-online /media/safe/prod-root.key --data-dir m1
   certus cluster root bring-online prod-root.key --data-dir m1 --passphrase-file pass --json
   certus cluster root bring-online 'pkcs11:token=safe;object=root?pin-source=pin' --data-dir m1
-      the key stays in its token; this manager signs with it for the others")]
+      the key stays in the HSM; this manager signs with it for the other managers")]
 pub(crate) struct BringOnline {
     /// File that `take-offline` wrote, or a PKCS#11 URI; `-` reads standard input
     #[arg(value_name = "FILE|URI|-")]

@@ -31,7 +31,7 @@ impl clap::builder::TypedValueParser for SourceParser {
         value.to_string_lossy().parse().map_err(|why| {
             command.clone().error(
                 clap::error::ErrorKind::ValueValidation,
-                format!("--oidc names where the token is: {why}"),
+                format!("--oidc must name the source of the JWT: {why}"),
             )
         })
     }

@@ -7,7 +7,7 @@ use clap::Args;
 /// Options for a manager's public port, which serves external clients.
 #[derive(Args, Clone)]
 pub(crate) struct PublicPort {
-    /// Address of the port for ACME clients and revocation lists, or `off` [default: as the API, port
+    /// Address of the port for ACME clients and CRLs, or `off` [default: the API's address, port
     /// 7444, once a client needs it]
     #[arg(long, value_name = "IP:PORT|off")]
     public_listen: Option<PublicListen>,
@@ -15,7 +15,7 @@ pub(crate) struct PublicPort {
     /// the API]
     #[arg(long, value_name = "NAME|IP", value_delimiter = ',')]
     public_name: Vec<San>,
-    /// Name server that is asked about the names of ACME clients, or `system` for those of this
+    /// DNS server for the validation of ACME challenges, or `system` for those of this
     /// machine [default: system]
     #[arg(long, value_name = "HOST:PORT|system")]
     acme_resolver: Option<Resolver>,

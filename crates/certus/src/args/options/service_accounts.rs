@@ -11,11 +11,11 @@ use clap::Args;
 /// The service accounts whose pods may join.
 #[derive(Args, Clone)]
 pub(crate) struct ServiceAccounts {
-    /// Kubernetes service accounts whose pods may join as workers, without a join token, and a name
-    /// for their certificates, as in shop/web=web.shop.svc
+    /// Kubernetes service accounts whose pods may join as workers without a join token, optionally with a SAN for
+    /// their certificates: shop/web=web.shop.svc
     #[arg(long, value_name = "NS/NAME[=DNS]", value_delimiter = ',')]
     service_account: Vec<AdmittedAccount>,
-    /// Keys of service accounts, also for `certus admit add`: a JWK set, or the API server as
+    /// Keys that verify service account JWTs, also for `certus admit add`: a JWK set, or the API server as
     /// certus://HOST:PORT?ca-bundle=FILE&jwt-file=FILE [default: the API server of this pod]
     #[arg(long, value_name = "FILE|URL")]
     service_account_keys: Option<String>,
@@ -53,7 +53,7 @@ impl ServiceAccounts {
         };
         let keys = match EndpointUrl::read(text)? {
             Some(url) if url.is_plaintext || url.token.is_some() || url.pin.is_some() => {
-                let message = "the URL of the Kubernetes API server has roots and the file of a token only";
+                let message = "the URL of the Kubernetes API server may name only roots and a JWT file";
                 return Err(Diagnostic::new(error_code::USAGE, message).hint("certus manager start --help"));
             }
             Some(url) => KeySetSource::ApiServer(url),

@@ -13,7 +13,8 @@ pub(crate) struct NoQuestion {
 /// The incidents that a confirmation is for.
 #[derive(Args)]
 pub(crate) struct Incidents {
-    /// The compromise that TIME belongs to: its number, or the id of its manager or operator; may be repeated [default: the last one]
+    /// The incident that TIME refers to: its number, or the id of the compromised manager or operator; may be
+    /// repeated [default: the last one]
     #[arg(long, value_name = "NUMBER|ID", value_delimiter = ',', requires = "unchanged_since")]
     pub(crate) incident: Vec<String>,
 }

@@ -14,7 +14,10 @@ const COMMANDS: [(&[&str], &str); 23] = [
         &["manager", "init"],
         "run `certus cluster init` for the first manager, and `certus manager join` for others",
     ),
-    (&["ca", "renew"], "run `certus cert renew` with a CA in files; nodes of a cluster renew by themselves"),
+    (
+        &["ca", "renew"],
+        "run `certus cert renew` with a file-based CA; nodes of a cluster renew automatically",
+    ),
     (&["ca", "certificate"], "run `certus cert issue`"),
     (&["ca", "revoke"], "run `certus cert revoke`"),
     (&["cluster", "operator"], "run `certus cluster operators`, or `certus cluster operators create`"),
@@ -36,7 +39,7 @@ const COMMANDS: [(&[&str], &str); 23] = [
     (&["audit"], "run `certus cluster audit` or `certus node audit`"),
     (
         &["cluster", "rotate"],
-        "run `certus cert rotate --all` for all nodes, `certus cluster root rotate` for the root, or `certus ca rotate` for that of a CA in files",
+        "run `certus cert rotate --all` for all nodes, `certus cluster root rotate` for the root, or `certus ca rotate` for the root of a file-based CA",
     ),
 ];
 

@@ -15,7 +15,7 @@ pub(crate) fn prefers_files(matches: &ArgMatches) -> Result<bool, Diagnostic> {
     };
     let is_typed = |id| own.value_source(id) == Some(ValueSource::CommandLine);
     if is_typed("ca") && is_typed("manager") {
-        let message = "--ca names a CA in files, and --manager a cluster";
+        let message = "--ca names a file-based CA, and --manager a cluster";
         return Err(Diagnostic::new(error_code::USAGE, message).hint("give only one of them"));
     }
     Ok(is_typed("ca"))

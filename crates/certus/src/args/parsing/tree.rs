@@ -36,18 +36,18 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
         &[
             ("cluster, manager", "Status, settings, root, backups, audit log; the managers"),
             ("login, dashboard", "Get an operator's identity; see the cluster in a browser"),
-            ("node, block", "List and remove nodes; keep machines and people out"),
+            ("node, block", "List and remove nodes; block machines and people"),
             ("token, approve", "Let nodes and operators join"),
-            ("admit, workload", "Rules: who joins without a secret; where workloads may run"),
+            ("admit, workload", "OIDC join rules; where workloads may run"),
         ],
     ),
     (
         "Certificates and keys",
         &[
             ("cert", "Issue, list, show, verify, renew and revoke certificates"),
-            ("ca, key, csr", "A CA in files, private keys, signing requests"),
+            ("ca, key, csr", "A file-based CA, private keys, signing requests"),
             ("acme, jwt", "ACME certificates and accounts; JSON Web Tokens"),
-            ("trust, deliver", "Trust a root on this machine; copy certificates to programs"),
+            ("trust, deliver", "Trust a root here; copy certificates to applications"),
         ],
     ),
     (

@@ -28,7 +28,7 @@ pub(crate) fn check_places(command: &clap::Command, matches: &clap::ArgMatches) 
             let name =
                 argument.get_long().map_or_else(|| "this argument".to_owned(), |long| format!("--{long}"));
             return Err(Diagnostic::new(error_code::USAGE, format!("{name} cannot be a PKCS#11 URI"))
-                .hint("only the keys of roots and issuers can be in a token: see --ca-key, --root-key and --issuer-key"));
+                .hint("only the keys of roots and intermediate CAs can be in an HSM: see --ca-key, --root-key and --issuer-key"));
         }
     }
     let below =

@@ -47,12 +47,12 @@ pub(super) const RULES: &[Rule] = &[
     rule(
         "RFC 5280 5.2.3",
         "CRL number",
-        "greater than in the CA's earlier lists, if they are given",
+        "greater than in the CA's earlier CRLs, if they are given",
         |list| {
             let number = |crl: &Crl| crl.number.clone().map(|hex| (hex.len(), hex));
             let mut earlier = list.siblings.iter().filter(|other| other.this_update < list.crl.this_update);
             let other = earlier.find(|other| number(other) >= number(list.crl))?;
-            Some(format!("no greater than in the list of {}", other.this_update))
+            Some(format!("no greater than in the CRL of {}", other.this_update))
         },
     ),
     rule(

@@ -173,7 +173,7 @@ fn check_uri_constraints(root: &Certificate, ca: &ParsedCertificate) -> Result<(
     } else if hosts.is_empty() || permits(own) && hosts.iter().any(|host| host == NO_HOST) {
         return Ok(());
     } else if permits(own) {
-        "make Java refuse the certificates of services and programs"
+        "make Java refuse application certificates"
     } else {
         "exclude the identities of the cluster"
     };

@@ -29,7 +29,7 @@ type Store = (Vec<Object>, Vec<Option<String>>);
 pub(super) fn cms(container: &[u8]) -> Result<Vec<Object>, Diagnostic> {
     let wrong = |why: &str| {
         Diagnostic::new(error_code::BAD_ENCODING, format!("the PKCS#7 container has {why}"))
-            .compared("certificates or revocation lists", why)
+            .compared("certificates or CRLs", why)
     };
     let (kind, content) = object_kind::content(container).ok_or_else(|| wrong("nothing that can be read"))?;
     if kind != rfc5911::ID_SIGNED_DATA {
@@ -46,7 +46,7 @@ pub(super) fn cms(container: &[u8]) -> Result<Vec<Object>, Diagnostic> {
         }
     }
     if certificates.is_empty() && lists.is_empty() {
-        return Err(wrong("no certificate and no revocation list"));
+        return Err(wrong("no certificate and no CRL"));
     }
     let certificates =
         leaf_first(certificates, None).into_iter().map(|der| (pem::CERTIFICATE, Zeroizing::new(der)));

@@ -172,7 +172,7 @@ impl Allow {
         let is_asked = self.mentions(&|one| matches!(one, Allow::CommonName(_)));
         match caller.common_name() {
             None if is_asked && caller.names.is_some_and(|names| names.hides("cn")) => {
-                format!("{name} (`cn:` cannot judge several common names, or an unprintable one)")
+                format!("{name} (`cn:` never matches several common names, or an unprintable one)")
             }
             Some(common) if peer.sans.is_empty() && !caller.has_uri() => format!("cn:{common}"),
             Some(common) if is_asked => format!("{name} (cn:{common})"),
@@ -297,7 +297,15 @@ impl std::str::FromStr for Allow {
             {
                 return Ok(Allow::Name(pattern));
             }
-            return text.parse().map(Allow::Id).map_err(|error| bad(&error));
+            return text.parse::<IdPattern>().map(Allow::Id).map_err(|error| {
+                let is_prefix = text.ends_with('*') && !text.ends_with("/*");
+                if is_prefix && text.parse::<NamePattern>().is_ok() {
+                    let shown = crate::names::name::shown(text);
+                    bad(&format!("{error}; to allow all ids with this prefix, write uri:{shown}"))
+                } else {
+                    bad(&error)
+                }
+            });
         }
         let Some((kind, value)) = text.split_once(':') else { return Err(bad(&FORMS)) };
         match kind {
@@ -306,7 +314,7 @@ impl std::str::FromStr for Allow {
                 if pattern.kind() == kind { Ok(Allow::Name(pattern)) } else { Err(bad(&FORMS)) }
             }
             "cn" if value.starts_with("spiffe:") => {
-                Err(bad(&"a common name is no identity: leave out `cn:`"))
+                Err(bad(&"a SPIFFE ID is not a common name: leave out `cn:`"))
             }
             "cn" if value.starts_with("CN=") || value.trim() != value => {
                 Err(bad(&"write the name alone, directly after `cn:`"))

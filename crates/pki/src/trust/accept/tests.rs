@@ -130,3 +130,11 @@ fn other_key_types_are_rejected() {
     assert!(large.check(KeyType::Ed25519).is_err());
     assert!(KeyPolicy::from_names(["dsa"]).is_err() && KeyPolicy::from_names([]).is_err());
 }
+
+#[test]
+fn a_prefix_of_node_ids_is_refused_with_the_spelling_that_works() {
+    let why = |text: &str| text.parse::<Allow>().unwrap_err().why;
+    assert!(why("spiffe://prod/worker/api-*").ends_with("write uri:spiffe://prod/worker/api-*"));
+    assert!(matches!(allow("uri:spiffe://prod/worker/api-*"), Allow::Name(_)));
+    assert!(!why("spiffe://prod/worker/api-").contains("uri:"));
+}
