@@ -148,7 +148,7 @@ pub(crate) fn manager_url(text: &str) -> Result<Option<(String, Option<Pin>)>, D
     let Some(url) = EndpointUrl::read(text)? else { return Ok(None) };
     let wrong = |why: &str| Diagnostic::new(error_code::USAGE, format!("the URL of a manager {why}"));
     if url.token.is_some() || url.token_file.is_some() {
-        return Err(wrong("has no JSON Web Token: managers know none").hint("--token-file, for a join token"));
+        return Err(wrong("cannot contain a JWT").hint("--token-file, for a join token"));
     }
     if url.is_plaintext {
         return Err(wrong("is never plaintext").hint("certus://HOST:PORT#PIN"));
@@ -157,7 +157,9 @@ pub(crate) fn manager_url(text: &str) -> Result<Option<(String, Option<Pin>)>, D
         (Some(pin), None) => Some(pin),
         (None, Some(file)) => Some(pin_of(file)?),
         (None, None) => None,
-        (Some(_), Some(_)) => return Err(wrong("has a pin and a file with the root: one is enough")),
+        (Some(_), Some(_)) => {
+            return Err(wrong("has both a root fingerprint and a root file: give only one"));
+        }
     };
     Ok(Some((url.address.to_string(), pin)))
 }

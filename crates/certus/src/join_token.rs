@@ -70,13 +70,13 @@ pub(crate) fn of_environment() -> Option<Zeroizing<String>> {
 /// Returns an operator's token from `file`, or else from `CERTUS_TOKEN`.
 pub(crate) fn of_operator(terminal: Terminal, file: Option<&Path>) -> Result<JoinToken, Diagnostic> {
     let sources = TokenSources { token: None, asked: file, file };
-    let none = || Diagnostic::new(error_code::NOT_A_TOKEN, "there is no token");
+    let none = || Diagnostic::new(error_code::NOT_A_TOKEN, "there is no join token");
     read(terminal, &sources, false).map_err(certus_login::for_operator)?.ok_or_else(none)
 }
 
 fn read_token(terminal: Terminal, file: &Path) -> Result<Zeroizing<String>, Diagnostic> {
     let cannot = |error: std::io::Error| {
-        Diagnostic::new(error_code::FILE, format!("cannot read the token from {}", file.display()))
+        Diagnostic::new(error_code::FILE, format!("cannot read the join token from {}", file.display()))
             .fact("the system says", &error)
             .hint(match error.kind() {
                 std::io::ErrorKind::NotFound => {
@@ -105,7 +105,7 @@ fn ask() -> Result<Zeroizing<String>, Diagnostic> {
         .without_confirmation()
         .with_display_mode(inquire::PasswordDisplayMode::Hidden);
     question.prompt().map(Zeroizing::new).map_err(|error| {
-        Diagnostic::new(error_code::NOT_ENROLLED, format!("no token was given: {error}"))
+        Diagnostic::new(error_code::NOT_ENROLLED, format!("no join token was given: {error}"))
             .hint("add --token-file FILE, or set CERTUS_TOKEN")
     })
 }

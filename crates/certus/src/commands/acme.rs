@@ -44,7 +44,6 @@ pub(crate) async fn run(context: &Context, command: AcmeCommand) -> Result<Exit,
                 answered => answered?,
             };
             context.terminal.report(&status, || status_text(&status));
-            let has_problem = |one: &Certificate| one.not_after.is_none() || one.failures > 0;
             Ok(if status.certificates.iter().any(has_problem) { Exit::Problems } else { Exit::Done })
         }
         AcmeCommand::Renew(renew) => {
@@ -53,14 +52,11 @@ pub(crate) async fn run(context: &Context, command: AcmeCommand) -> Result<Exit,
                 query(context, renew.node, AdminRequest::Post("/acme", name.clone())).await?;
             if renewing.renewing == 0 {
                 let why =
-                    Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, "the node keeps no such certificate");
+                    Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, "the node has no such certificate");
                 return Err(why.fact("name", name).hint("certus acme status lists them"));
             }
             context.terminal.report(&renewing, || {
-                format!(
-                    "{} is being renewed; see: certus acme status",
-                    count(renewing.renewing, "certificate")
-                )
+                format!("renewing  {}; see: certus acme status", count(renewing.renewing, "certificate"))
             });
             Ok(Exit::Done)
         }
@@ -78,17 +74,27 @@ fn stored_status(context: &Context, data_dir: Option<PathBuf>) -> Option<Status>
     };
     let report = data_dirs.iter().find_map(|data_dir| stored_report(data_dir))?;
     let status = serde_json::from_str(&report).ok()?;
-    context.terminal.note("the node does not answer; this is what it stored");
+    context.terminal.note("the node does not answer, so this is its last saved status");
     Some(status)
 }
 
 fn status_text(status: &Status) -> String {
-    let mut lines = Vec::new();
+    if status.certificates.is_empty() {
+        return "this node has no certificates from an ACME CA".to_owned();
+    }
+    let all = count(status.certificates.len() as u64, "certificate");
+    let mut lines = vec![match status.certificates.iter().filter(|one| has_problem(one)).count() {
+        0 => format!("healthy: {all}"),
+        problems => format!("needs attention: {problems} of {all}"),
+    }];
     for one in &status.certificates {
         lines.push(one.names.join(", "));
         lines.push(match &one.not_after {
             Some(end) => format!("  valid until  {end}"),
-            None => "  no certificate yet; if the listener had another one, that serves meanwhile".to_owned(),
+            None => {
+                "  no certificate yet; meanwhile the listener uses its previous certificate, if it has one"
+                    .to_owned()
+            }
         });
         lines.extend(one.next_try.iter().map(|at| format!("  next try     {at}")));
         lines.extend(one.explanation_url.iter().map(|url| format!("  because of   {url}")));
@@ -103,5 +109,10 @@ fn status_text(status: &Status) -> String {
             lines.extend(why.lines());
         }
     }
-    if lines.is_empty() { "this node has no certificates of ACME CAs".to_owned() } else { lines.join("\n") }
+    lines.join("\n")
+}
+
+/// Returns whether the certificate is missing, or its last order failed.
+fn has_problem(certificate: &Certificate) -> bool {
+    certificate.not_after.is_none() || certificate.failures > 0
 }

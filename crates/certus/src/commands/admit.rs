@@ -45,7 +45,8 @@ async fn note_suspended(context: &Context, since: UnixTime) -> Result<(), Diagno
     let rules = context.managers().await?.rules().await?;
     for rule in rules.iter().filter(|rule| rule.suspended_at.is_some() && rule.set_at >= since.secs()) {
         context.terminal.note(&format!(
-            "{} was set later, and stays suspended: remove it, or add it again with --replace",
+            "the rule {} was changed after that time, so it stays suspended: remove it, or add it again \
+             with --replace",
             rule.name
         ));
     }
@@ -84,7 +85,7 @@ async fn remove(
     scopes::note_changes(context, &managers, &before).await;
     if !revoke && report.effects.iter().any(|effect| effect.outcome == "suspended") {
         context.terminal.note(&format!(
-            "to end its workers now: {}",
+            "to revoke the workers that joined by this rule: {}",
             context.next_command(&format!("admit remove {name} --revoke"))
         ));
     }

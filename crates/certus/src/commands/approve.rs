@@ -59,9 +59,10 @@ pub(crate) async fn run(context: &Context, approve: Approve) -> Result<Exit, Dia
         let list = List { waiting: waiting.iter().map(entry).collect() };
         context.terminal.report(&list, || list_text(&waiting, now));
         if managers.restored().await.is_ok_and(|restored| !restored.certs.is_empty()) {
-            context
-                .terminal
-                .note("certificates from after the restored backup wait too: certus approve --restored");
+            context.terminal.note(
+                "certificates that are newer than the restored backup also need approval: certus \
+                    approve --restored",
+            );
         }
         return Ok(Exit::Done);
     };
@@ -99,7 +100,7 @@ pub(crate) async fn run(context: &Context, approve: Approve) -> Result<Exit, Dia
     };
     context.terminal.report(&report, || match (approve.refuse, grant) {
         (true, _) => format!("refused   {}", reply.node),
-        (false, Some(grant)) => format!("approved  {}   it may {grant}", reply.node),
+        (false, Some(grant)) => format!("approved  {}   with the permission level {grant}", reply.node),
         (false, None) => format!("approved  {}", reply.node),
     });
     Ok(Exit::Done)
@@ -140,7 +141,7 @@ fn list_text(waiting: &[v1::Waiting], now: UnixTime) -> String {
 }
 
 /// The explanation for a requester with an older key of a node.
-const AN_OLDER_KEY: &str = "has a newer key since, so this machine is a copy of it or an old backup";
+const AN_OLDER_KEY: &str = "now has a newer key, so this machine is a clone or an old backup of that node";
 
 /// Finds a request by its code, typed in any way, or by the identity that it asks for: `ID` or `ROLE/ID`.
 fn find<'a>(waiting: &'a [v1::Waiting], name: &str) -> Result<&'a v1::Waiting, Diagnostic> {
@@ -159,12 +160,13 @@ fn find<'a>(waiting: &'a [v1::Waiting], name: &str) -> Result<&'a v1::Waiting, D
         }
         (None, None, _) => Err(Diagnostic::new(
             error_code::UNKNOWN_NODE,
-            format!("nobody waits for the approval of `{name}`"),
+            format!("there is no pending request for `{name}`"),
         )
         .hint(
-            "certus approve lists who waits. A request ends after ten minutes, and the machine then shows another code. \
-             After the replacement of a compromised root, it needs the URL that `certus cluster status` shows now. \
-             If a restore has lost its certificate, which has expired since: certus token create --id ID --replace",
+            "`certus approve` lists the pending requests. A request expires after ten minutes, and the \
+             machine then shows another code. If you replaced a compromised root, the machine needs the URL \
+             that `certus cluster status` shows now. If its certificate was lost in a restore and has \
+             expired: certus token create --id ID --replace",
         )),
     }
 }
@@ -185,16 +187,19 @@ fn confirm(
     }
     if approve.yes {
         let Some(grant) = high.filter(|_| approve.key.is_none()) else { return Ok(()) };
-        return Err(Diagnostic::new(error_code::USAGE, format!("the grant {grant} needs a look at the key"))
-            .compared("--key with the beginning of the key that the other terminal shows", "none")
-            .hint(format!("certus approve {} --key HEX --yes, or --grant read", request_code(found))));
+        return Err(Diagnostic::new(
+            error_code::USAGE,
+            format!("the permission level {grant} requires that you verify the key"),
+        )
+        .compared("--key with the beginning of the key that the other terminal shows", "none")
+        .hint(format!("certus approve {} --key HEX --yes, or --grant read", request_code(found))));
     }
     if !context.terminal.can_ask() {
         return Err(Diagnostic::new(error_code::USAGE, "no terminal to ask for confirmation")
             .hint(format!("certus approve {} --yes", request_code(found))));
     }
     let proof = match (found.known, found.older_key) {
-        (true, _) => "it has the node's last key".to_owned(),
+        (true, _) => "with the node's most recent key".to_owned(),
         (false, true) => format!("{} {AN_OLDER_KEY}", found.id),
         (false, false) => "with a new key".to_owned(),
     };
@@ -207,8 +212,9 @@ fn confirm(
         format::at(found.since).relative_to(now)
     ));
     if let Some(grant) = high.filter(|_| approve.key.is_none()) {
-        let question =
-            format!("for the grant {grant}, the first digits of the key that the other terminal shows:");
+        let question = format!(
+            "to approve the permission level {grant}, type the first digits of the key that the other terminal shows:"
+        );
         return compare_key(&inquire::Text::new(&question).prompt().map_err(|_| not_confirmed())?, &key);
     }
     let question = format!("Does the other terminal show the key {}?", format::short_hash(&found.key_hash));

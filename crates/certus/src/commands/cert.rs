@@ -21,7 +21,7 @@ pub(super) fn name_cluster(context: &Context, why: Diagnostic) -> Diagnostic {
     let has_cluster = || context.home().is_ok_and(|home| matches!(home.identity(), Ok(Some(_))));
     match why.code == error_code::NO_CA_HERE {
         true if has_cluster() => {
-            why.hint("add --cluster to let your cluster sign; --ca DIR selects a CA in files")
+            why.hint("add --cluster to let your cluster sign; --ca DIR selects a file-based CA")
         }
         true => why.fact("otherwise", "--cluster lets a cluster sign, after `certus login`"),
         false => why,
@@ -31,7 +31,7 @@ pub(super) fn name_cluster(context: &Context, why: Diagnostic) -> Diagnostic {
 /// Adds the option for a CA in files to the error of a user without a cluster, or whose cluster is away.
 pub(super) fn name_ca_dir(why: Diagnostic) -> Diagnostic {
     if [error_code::NO_IDENTITY_HERE, error_code::UNREACHABLE].contains(&why.code) {
-        why.fact("otherwise", "--ca DIR selects a CA in files")
+        why.fact("otherwise", "--ca DIR selects a file-based CA")
     } else {
         why
     }

@@ -51,7 +51,7 @@ pub(crate) async fn run(context: &Context, asked: &Dashboard) -> Result<Exit, Di
     let dashboard = certus_dashboard::Dashboard::bind(options).await?;
     let [url, loopback_url] = dashboard.links();
     let port = dashboard.port();
-    let mode = if asked.write { "with changes" } else { "read-only (--write allows changes)" };
+    let mode = if asked.write { "changes allowed" } else { "read-only (--write allows changes)" };
     let mut text = format!(
         "certus dashboard · cluster \"{}\" · {mode}\n\n  {}\n\nThe link works once. If your browser cannot find that name, use this one:\n  {}\n",
         managers.cluster(),

@@ -88,10 +88,13 @@ fn report_text(checks: &[Check]) -> String {
     let failed = number(State::Failure);
     let warned = number(State::Warning);
     let skipped = number(State::Skipped);
-    lines.push(format!(
-        "{}: {failed} failed, {warned} with warnings, {skipped} skipped",
-        count(checks.len() as u64, "check")
-    ));
+    lines.insert(
+        0,
+        format!(
+            "{}: {failed} failed, {warned} with warnings, {skipped} skipped",
+            count(checks.len() as u64, "check")
+        ),
+    );
     lines.join("\n")
 }
 

@@ -120,7 +120,8 @@ async fn node(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
                 match format::role(&report.node).as_str() {
                     "client" if detail.admission.is_some() => "a person repeats `certus login`; with --oidc, any command renews after a third of the lifetime".to_owned(),
                     "client" => "by any command after a third of the lifetime".to_owned(),
-                    "manager" if cert.untrusted && end >= now => "none: the managers refuse its issuer. Run certus manager remove ID, and join it anew".to_owned(),
+                    "manager" if cert.untrusted && end >= now => "none: the managers refuse its \
+                        intermediate CA. Run `certus manager remove ID`, and let it join again".to_owned(),
                     _ if cert.untrusted => "by itself, as soon as it reaches a manager".to_owned(),
                     _ => format!("by itself; due {}", format::at(cert.renew_by).relative_to(now)),
                 },

@@ -51,7 +51,7 @@ fn create(context: &Context, create: &JwtCreate) -> Result<Exit, Diagnostic> {
     };
     if create.ttl > JwtPolicy::LIFETIME_MAX {
         context.terminal.note(&format!(
-            "most services accept tokens of at most {}: this one lives {}",
+            "most applications accept JWTs of at most {}: this one is valid for {}",
             JwtPolicy::LIFETIME_MAX,
             create.ttl
         ));

@@ -66,7 +66,7 @@ fn report(context: &Context, home: &Home, address: String) -> Result<Exit, Diagn
         home: home.dir().display().to_string(),
         expires_at: leaf.not_after.to_string(),
     };
-    let text = || format!("welcome   {}   saved in {}", report.identity, report.home);
+    let text = || format!("logged in as {}   saved in {}", report.identity, report.home);
     context.terminal.report(&report, text);
     Ok(Exit::Done)
 }

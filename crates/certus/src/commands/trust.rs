@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::args::{CaSelection, TrustArgs, TrustCommand, TrustStoreName};
 use crate::context::Context;
 use crate::files::{self, ca_dir};
-use crate::output::terminal::{Exit, table};
+use crate::output::terminal::{Exit, count, table};
 
 #[derive(Serialize)]
 struct Report<'a> {
@@ -59,7 +59,7 @@ pub(crate) async fn run(context: &Context, command: TrustCommand) -> Result<Exit
     if matches!(command, TrustCommand::Install(_)) && roots.iter().any(|root| !root.is_constrained) {
         context.terminal.note(
             "this root may sign for every name: whoever has its key can pose as any web site for this machine. \
-             `certus ca init --permit NAME` limits a new one",
+             `certus ca init --permit NAME` creates a root with name constraints",
         );
     }
     let is_changed = reports.iter().flat_map(|report| &report.stores).any(|store| store.changed);
@@ -121,8 +121,15 @@ fn report_text(report: &RootReport) -> String {
         };
         vec![store.store.to_owned(), state.to_owned(), store.path.clone()]
     });
+    let trusting = report.stores.iter().filter(|store| store.trusted == Some(true)).count();
     // The roots of a rotation may have one subject.
-    format!("{} ({})\n{}", report.subject, &report.sha256[..16], table(&["STORE", "STATE", "PATH"], rows))
+    format!(
+        "in {trusting} of {}: {} ({})\n{}",
+        count(report.stores.len() as u64, "trust store"),
+        report.subject,
+        &report.sha256[..16],
+        table(&["STORE", "STATE", "PATH"], rows)
+    )
 }
 
 const fn word(kind: StoreKind) -> &'static str {

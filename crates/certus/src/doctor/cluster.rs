@@ -147,7 +147,7 @@ pub(super) fn status<'a>(
         }
         // The check `quorum` reports it.
         Some(Err(why)) if why.code == error_code::QUORUM && !replies.managers().is_empty() => {
-            Err(Check::skipped(name, "needs a majority of the managers"))
+            Err(Check::skipped(name, "needs a quorum"))
         }
         Some(Err(why)) => {
             Err(Check::of(name, "the managers did not return the status", vec![failure(why.clone())]))
@@ -200,7 +200,7 @@ pub(super) fn renewals(replies: &ManagerReplies) -> Check {
     let root = last(&status.roots);
     let end = |end: Option<UnixTime>| end.map_or_else(|| "never".to_owned(), |end| end.relative_to(now));
     let seen = format!(
-        "{}, {} overdue; the newest issuer expires {}, the root {}",
+        "{}, {} overdue; the newest intermediate CA expires {}, the root {}",
         count(status.nodes, "node"),
         status.overdue.len(),
         end(issuer),

@@ -29,17 +29,17 @@ pub(super) async fn check(targets: &Targets, running: &[Process]) -> Check {
                 (false, true) => "is running, but locked: see the check `root`",
                 (false, false) => "is not ready",
             };
-            seen.push(format!("the {role} of {shown} {state}"));
+            seen.push(format!("the {role} in the directory {shown} {state}"));
             findings.extend(reasons);
             findings.extend(process.warnings.iter().map(|diagnostic| warning(diagnostic.clone())));
             continue;
         }
         if is_hidden(data_dir).await {
-            seen.push(format!("this user has no access to the {role} of {shown}"));
+            seen.push(format!("this user has no access to the {role} in the directory {shown}"));
             continue;
         }
-        seen.push(format!("the {role} of {shown} is not running"));
-        let diagnostic = Diagnostic::new(error_code::NOT_RUNNING, format!("the {role} of {shown} is not running"))
+        seen.push(format!("the {role} in the directory {shown} is not running"));
+        let diagnostic = Diagnostic::new(error_code::NOT_RUNNING, format!("the {role} in the directory {shown} is not running"))
             .compared("a process at its admin socket", "none")
             .hint(format!(
                 "run `certus {role} start`. If it stopped by itself, see its log: `systemctl status certus-{role}`. \

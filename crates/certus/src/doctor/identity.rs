@@ -109,8 +109,8 @@ fn recovery_hint(identity: &SpiffeId) -> String {
         Role::Manager => "start the manager: it renews its own certificate".to_owned(),
         Role::Client => back,
         Role::Worker => format!(
-            "run `certus node info {}` as an operator. If the node is connected, this is a copy of it: give it its \
-             own id and token. Otherwise {back}",
+            "run `certus node info {}` as an operator. If the node is connected, this is a copy of it: give \
+             it its own id and join token. Otherwise {back}",
             identity.id
         ),
     }

@@ -33,8 +33,8 @@ fn late(clients: &[v1::NodeRecord], now: UnixTime) -> Option<Finding> {
         },
     );
     Some(warning(diagnostic.hint(
-        "any command that an operator or a program runs renews its certificate. If it has expired: certus login. If \
-         nobody needs it: certus cluster operators remove ID",
+        "any command renews the certificate of the operator who runs it. If the certificate has expired: \
+         certus login. If nobody needs the operator: certus cluster operators remove ID",
     )))
 }
 

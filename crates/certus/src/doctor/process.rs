@@ -140,8 +140,10 @@ fn too_few_files(files: u64, wanted: u64, data_dir: &Path) -> Option<Finding> {
     if files >= wanted.max(LEAST) {
         return None;
     }
-    let message =
-        format!("the daemon of {} can open too few files for its connection limit", data_dir.display());
+    let message = format!(
+        "the daemon in the directory {} can open too few files for its connection limit",
+        data_dir.display()
+    );
     let diagnostic = Diagnostic::new(error_code::LOW_LIMIT, message)
         .compared(format!("{} open files", wanted.max(LEAST)), files)
         .hint("raise LimitNOFILE= in its systemd unit or `ulimit -n`, or lower `connections` in `limits`");

@@ -132,7 +132,7 @@ pub(crate) fn note_shared_serials(context: &Context, inventory: &Inventory, cert
         inventory.sharing_serial(certs, now).iter().map(|cert| cert.name.as_str()).collect();
     if !names.is_empty() {
         context.terminal.note(&format!(
-            "the revocation also ends the certificates with the same serial number: {}",
+            "this also revokes the certificates with the same serial number: {}",
             names.join(", ")
         ));
     }
@@ -145,8 +145,9 @@ pub(crate) fn note_adopted(context: &Context, inventory: &Inventory) {
     }
 }
 
-pub(crate) const ADOPTED: &str = "a cluster has adopted this CA, and learns nothing of this: revoke there too, without --ca. It \
-                                  cannot revoke certificates that are issued or imported later";
+pub(crate) const ADOPTED: &str = "a cluster has imported this CA, and does not see changes to this \
+    directory. Repeat each revocation in the cluster, without --ca. The cluster cannot revoke certificates \
+    that are issued or imported here later";
 
 /// Runs an action that needs the CA's key. If the key needs a passphrase and there is a terminal, prompts for
 /// it.

@@ -48,13 +48,13 @@ impl Ending {
             Ending::Certificate => "a certificate",
             Ending::Key => "a private key",
             Ending::Request => "a certificate request",
-            Ending::List => "a revocation list",
+            Ending::List => "a CRL",
         }
     }
 
     /// Returns the error for content that does not match this extension.
     pub(crate) fn misfit(self, path: &Path, content: Ending) -> Diagnostic {
-        let message = format!("the content would not fit the name {}", display_path(path));
+        let message = format!("the content does not match the file name {}", display_path(path));
         Diagnostic::new(error_code::USAGE, message).compared(self.content(), content.content())
     }
 }

@@ -38,11 +38,13 @@ pub(crate) fn show(terminal: Terminal, progress: Progress<'_>) {
         Progress::Device { url, code } => {
             terminal.note(&format!("log in with the code {} at {}", line(code), line(url)))
         }
-        Progress::ProviderFails(why) => terminal
-            .note(&format!("the provider fails, and this command tries again: {}", line(&why.to_string()))),
+        Progress::ProviderFails(why) => terminal.note(&format!(
+            "the identity provider fails, and this command tries again: {}",
+            line(&why.to_string())
+        )),
         Progress::NotRenewed(end, why) => {
             terminal.note(&format!(
-                "this login ends {}, and was not renewed: {}",
+                "this login expires {}, and was not renewed: {}",
                 end.relative_to(format::now()),
                 why.message
             ));

@@ -63,7 +63,9 @@ pub(super) async fn deactivate(context: &Context, id: String) -> Result<Exit, Di
     let report = Deactivated { deactivated: id };
     context.terminal.report(&report, || {
         let id = &report.deactivated;
-        format!("deactivated  account {id}; its certificates stay valid: certus cert revoke NAME")
+        format!(
+            "deactivated  account {id}; its certificates stay valid. To revoke one: certus cert revoke NAME"
+        )
     });
     Ok(Exit::Done)
 }
@@ -83,13 +85,13 @@ fn data(account: &v1::Account) -> AccountData {
 fn report_text(accounts: &[v1::Account], now: UnixTime) -> String {
     let rows = accounts.iter().map(|account| {
         let state = match (account.ended_at, account.suspended_at) {
-            (Some(at), _) => format!("ended {}", format::at(at).relative_to(now)),
+            (Some(at), _) => format!("deactivated {}", format::at(at).relative_to(now)),
             (None, Some(at)) => format!("suspended {}", format::at(at).relative_to(now)),
             (None, None) => "ok".to_owned(),
         };
         let created = format::at(account.created_at).relative_to(now);
         vec![account.id.clone(), account.names.join(", "), account.contacts.join(", "), created, state]
     });
-    let table = table(&["ACCOUNT", "MAY HAVE", "CONTACT", "CREATED", "STATE"], rows);
+    let table = table(&["ACCOUNT", "ALLOWED SANS", "CONTACT", "CREATED", "STATE"], rows);
     format!("{table}\n{}", count(accounts.len() as u64, "account"))
 }

@@ -60,8 +60,10 @@ async fn set(
     if let Some(former) = former.filter(|_| replace && !args.reset).filter(is_trusted) {
         keep_unnamed(&mut rule, former, args);
         if args.grant.is_none() && rule.role == former.role && rule.grant != former.grant {
-            let message =
-                format!("the changed rule admits others, so it does not keep the grant {}", former.grant);
+            let message = format!(
+                "the changed rule matches other users, so it does not keep the permission level {}",
+                former.grant
+            );
             return Err(Diagnostic::new(error_code::USAGE, message).hint("add --grant GRANT"));
         }
     }
@@ -82,7 +84,10 @@ async fn set(
     note_surprises(context, &rule);
     super::scopes::note_changes(context, managers, &before).await;
     if held.contains(&rule.name) && rule.grant == Grant::Admin.to_string() {
-        context.terminal.note("this confirms the rule after the restore: each of its admins has the grant admin again at the next login");
+        context.terminal.note(
+            "this confirms the rule after the restore: its admins get the permission \
+            level admin back at their next login",
+        );
     }
     let url = managers
         .address_for_others()
@@ -100,7 +105,9 @@ async fn set(
         "client" => format!("certus login '{url}' {source}"),
         _ => format!("certus worker start --manager '{url}' {source}"),
     };
-    context.terminal.report(&RuleData::of(&rule), || format!("{}\nnext      {next}", describe(&rule)));
+    context.terminal.report(&RuleData::of(&rule), || {
+        format!("saved     the join rule {}\n{}\nnext      {next}", rule.name, describe(&rule))
+    });
     Ok(Exit::Done)
 }
 
@@ -110,7 +117,7 @@ fn note_surprises(context: &Context, rule: &v1::AdmissionRule) {
         |claim: &&v1::Claim| rule.claims.iter().filter(|other| other.name == claim.name).count() > 1;
     if let Some(v1::Claim { name, .. }) = rule.claims.iter().find(is_repeated) {
         context.terminal.note(&format!(
-            "a token needs each of these values of {name}; if one is enough, use --claim-any {name}=A,B"
+            "a JWT must have all of these values of {name}; if one is enough, use --claim-any {name}=A,B"
         ));
     }
     if let Some(v1::Claim { name, .. }) = rule
@@ -118,21 +125,28 @@ fn note_surprises(context: &Context, rule: &v1::AdmissionRule) {
         .iter()
         .find(|one| one.alternatives.is_empty() && one.value.contains(',') && !one.value.contains('='))
     {
-        context
-            .terminal
-            .note(&format!("the comma is a part of the value of {name}; --claim-any takes a list"));
+        context.terminal.note(&format!(
+            "the comma counts as a part of the value of {name}; for a list of values, use --claim-any"
+        ));
     }
     if rule.for_people && !rule.keys.is_empty() {
-        context.terminal.note("with --keys, the ID token must have all claims, also those that `certus block list` shows for each blocked address");
+        context.terminal.note(
+            "with --keys, the ID token itself must contain every needed claim, including \
+            those that `certus block list` shows for each blocked address",
+        );
     }
     if rule.has_all_user_names {
         context.terminal.note(
-            "with --all-user-names, a block does not find a user name that only another client or scope gets",
+            "with --all-user-names, a block misses a user name that the identity provider sends only to \
+             another client or scope",
         );
     }
     let asks = |scope: &str| rule.scopes.is_empty() || rule.scopes.iter().any(|own| own == scope);
     if !asks("email") || !asks("profile") {
-        context.terminal.note("unless the rules of this client have the scopes `email` and `profile`, logins are refused if they lack a claim that `certus block list` shows for a blocked address");
+        context.terminal.note(
+            "a login is refused if it lacks a claim that `certus block list` shows for a \
+            blocked address. To avoid that, give the rules of this client the scopes `email` and `profile`",
+        );
     }
 }
 
@@ -141,18 +155,20 @@ fn whom(rule: &v1::AdmissionRule) -> String {
     let claims = Vec::from_iter(rule.claims.iter().map(format::claim)).join(", and ");
     let with = if claims.is_empty() { "" } else { " with " };
     format!(
-        "this rule admits everybody who gets a token from {}{with}{claims}. If that issuer also signs for strangers, one \
-         claim must name your organization",
+        "this rule enrols everybody who gets a JWT from {}{with}{claims}. If that identity provider also \
+         serves other organizations, one claim must name yours",
         rule.issuer
     )
 }
 
 fn confirm(grant: &str) -> Result<(), Diagnostic> {
-    match inquire::Confirm::new(&format!("Give all of them the grant {grant}?")).with_default(false).prompt()
+    match inquire::Confirm::new(&format!("Give all of them the permission level {grant}?"))
+        .with_default(false)
+        .prompt()
     {
         Ok(true) => Ok(()),
         Ok(false) | Err(_) => Err(Diagnostic::new(error_code::USAGE, "the rule was not set")
-            .hint("add a --claim that only your own have; --force skips this question")),
+            .hint("add a --claim that only your own users have; --force skips this question")),
     }
 }
 
@@ -223,8 +239,11 @@ fn rule_of(args: AddRule) -> Result<v1::AdmissionRule, Diagnostic> {
     match args.service_account {
         Some(account) => for_pods(&mut rule, &account, &args.service)?,
         None if rule.issuer == KUBERNETES => {
-            return Err(Diagnostic::new(error_code::USAGE, "`kubernetes` is not the URL of an issuer")
-                .hint("for pods: --service-account NAMESPACE/NAME"));
+            return Err(Diagnostic::new(
+                error_code::USAGE,
+                "`kubernetes` is not the URL of an identity provider",
+            )
+            .hint("for pods: --service-account NAMESPACE/NAME"));
         }
         None => {}
     }

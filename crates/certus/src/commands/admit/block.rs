@@ -158,10 +158,12 @@ pub(crate) async fn note_unknown(
     let note = match &target.kind {
         Some(block_target::Kind::Subject(own)) => match managers.rules().await {
             Ok(rules) if rules.iter().all(|rule| rule.issuer != own.issuer) => {
-                "no rule has this issuer: compare it with `certus admit list`"
+                "no join rule has this identity provider: compare the URL with `certus admit list`"
             }
             _ if is_dry_run => return false,
-            _ => "no active node has this subject. It must equal the claim `sub`, without a pattern",
+            _ => {
+                "no active node has this subject. The subject must equal the claim `sub`; patterns do not work"
+            }
         },
         Some(block_target::Kind::Address(address)) if !is_dry_run => {
             let blocks = managers.blocks().await.unwrap_or_default();
@@ -171,7 +173,8 @@ pub(crate) async fn note_unknown(
                 return false;
             };
             context.terminal.note(&format!(
-                "every login by a rule for people must now show {}, or prove that the provider has none; `certus block add --as` changes that",
+                "every SSO login must now include {}, unless the identity provider has no such claim for \
+                 the user; `certus block add --as` chooses the claims",
                 block.claims.join(" and ")
             ));
             let mut more = BTreeSet::from_iter(blocks.iter().flat_map(|other| other.claims.clone()));
@@ -191,16 +194,18 @@ pub(crate) async fn note_unknown(
             if !block.unmatched {
                 return false;
             }
-            "no login with this address is on record; the block holds when one comes. Check its spelling, and that it is no \
-             alias; `certus block remove` ends a wrong block. An operator who joined with a token or an approval has no address: remove her by her id"
+            "nobody has logged in with this address; the block applies to future logins. Check its \
+             spelling, and that it is not an alias. `certus block remove` removes a wrong block. Operators \
+             who joined with a join token or an approval have no address: remove them by id"
         }
         Some(block_target::Kind::Node(name)) => match managers.node(name).await {
             Err(why) if why.code == error_code::UNKNOWN_NODE && name.contains("client/") => {
-                "no node on record has this id. Check its spelling and its case. If a restore has lost her login by a rule, block \
-                 her e-mail address or her subject too: under another id she is not recognised"
+                "no node in the database has this id. Check its spelling and its case. If a restore has \
+                 lost this operator's OIDC login, also block the e-mail address or the subject: this block \
+                 does not cover other ids"
             }
             Err(why) if why.code == error_code::UNKNOWN_NODE => {
-                "no node on record has this id. Check its spelling and its case"
+                "no node in the database has this id. Check its spelling and its case"
             }
             _ => return false,
         },
@@ -225,7 +230,10 @@ async fn remove(
             && block.reason == u32::from(Reason::KeyCompromise.number())
     };
     if managers.blocks().await.is_ok_and(|all| all.iter().any(is_stolen)) {
-        context.terminal.note(&format!("{name} was blocked as compromised; without the block, a thief can join who still has a token or JWT for it"));
+        context.terminal.note(&format!(
+            "{name} was blocked as compromised; without the block, an attacker \
+            who still has a join token or JWT for it can join"
+        ));
     }
     if is_dry_run {
         return dry_run(context, managers, kind).await;
@@ -247,7 +255,7 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<Exit, Diagn
             block.addresses.iter().map(String::as_str).filter(|one| *one != party).collect();
         let more = [
             (!block.claims.is_empty()).then(|| format!("as {}", block.claims.join(", "))),
-            block.unmatched.then(|| "no login has had it".to_owned()),
+            block.unmatched.then(|| "no login with this address so far".to_owned()),
             (!others.is_empty()).then(|| format!("has logged in as {}", others.join(", "))),
         ];
         let more = Vec::from_iter(more.into_iter().flatten()).join("; ");

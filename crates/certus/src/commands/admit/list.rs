@@ -97,7 +97,7 @@ pub(super) async fn run(context: &Context) -> Result<Exit, Diagnostic> {
     let rules = context.managers().await?.rules().await?;
     context.terminal.report(&Rules { rules: rules.iter().map(RuleData::of).collect() }, || {
         let last = if rules.is_empty() {
-            "there is no rule; add one: certus admit add --help".to_owned()
+            "there is no join rule; add one: certus admit add --help".to_owned()
         } else {
             count(rules.len() as u64, "rule")
         };
@@ -125,33 +125,37 @@ pub(super) fn describe(rule: &v1::AdmissionRule) -> String {
     lines.extend(rule.suspended_at.map(|at| {
         (
             "suspended",
-            format!("{}; if it is yours: certus admit confirm --unchanged-since TIME --dry-run", ago(at)),
+            format!(
+                "{}; if you set this rule, confirm it: certus admit confirm --unchanged-since TIME --dry-run",
+                ago(at)
+            ),
         )
     }));
     let lifetime = Lifetime::from_secs(rule.lifetime_secs);
     if rule.issuer == KUBERNETES {
         let value = |at: usize| rule.claims.get(at).map_or("*", |claim| &claim.value);
-        lines.push(("admits", format!("pods of the service account {}/{}", value(0), value(1))));
+        lines.push(("enrols", format!("pods of the service account {}/{}", value(0), value(1))));
         lines.extend(
             requires_review(rule).then(|| ("requires", "TokenReview, at each join and renewal".to_owned())),
         );
         lines.push(("as", format!("worker POD.{}, for {lifetime}", value(0))));
     } else {
-        let keys = if rule.keys.is_empty() { "" } else { ", by fixed keys" };
+        let keys = if rule.keys.is_empty() { "" } else { ", verified with fixed keys" };
         let audience = if rule.for_people { "client id" } else { "audience" };
-        lines.push((
-            "admits",
-            format!("tokens of {} with the {audience} {}{keys}", rule.issuer, rule.audience),
-        ));
+        lines
+            .push(("enrols", format!("JWTs of {} with the {audience} {}{keys}", rule.issuer, rule.audience)));
         lines.extend(rule.claims.iter().map(|one| ("claim", claim(one))));
         if rule.id.contains("{email}") || rule.claims.iter().any(|claim| claim.name == "email") {
             lines.push(("claim", "email_verified=true".to_owned()));
         }
-        let grant =
-            if rule.role == "client" { format!(" with the grant {}", rule.grant) } else { String::new() };
+        let grant = if rule.role == "client" {
+            format!(" with the permission level {}", rule.grant)
+        } else {
+            String::new()
+        };
         lines.push(("as", format!("{} {}{grant}, for {lifetime}", rule.role, rule.id)));
     }
-    lines.extend(is_shared(rule).then(|| ("shared", "a token admits any number of nodes".to_owned())));
+    lines.extend(is_shared(rule).then(|| ("shared", "one JWT enrols any number of nodes".to_owned())));
     lines.extend(rule.redirects.iter().map(|uri| ("redirect", uri.clone())));
     lines.extend((!rule.scopes.is_empty()).then(|| ("scopes", rule.scopes.join(", "))));
     lines.extend(
@@ -163,11 +167,11 @@ pub(super) fn describe(rule: &v1::AdmissionRule) -> String {
             format!("{} in each login, because {}", rule.needed_claims.join(" and "), rule.needed_because),
         )
     }));
-    lines.extend((!rule.names.is_empty()).then(|| ("names", rule.names.join(", "))));
+    lines.extend((!rule.names.is_empty()).then(|| ("SANs", rule.names.join(", "))));
     lines.extend(rule.admitted.as_ref().filter(|all| all.count > 0).map(|all| {
         let shown = &all.names[..all.names.len().min(5)];
         let more = if all.count > shown.len() as u64 { ", …" } else { "" };
-        ("admitted", format!("{}: {}{more}", count(all.count, "node"), named(shown)))
+        ("enrolled", format!("{}: {}{more}", count(all.count, "node"), named(shown)))
     }));
     lines.iter().map(|(label, text)| format!("{label:<9} {text}")).collect::<Vec<_>>().join("\n")
 }

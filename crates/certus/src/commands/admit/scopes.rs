@@ -19,8 +19,9 @@ pub(super) async fn note_changes(context: &Context, managers: &ManagerClient, be
         });
         for scope in is.difference(&was) {
             context.terminal.note(&format!(
-                "the new scope `{scope}` may have a blocked user name, so everybody else who has logged in by the client {id} without it must log in again, \
-                 and their open join tokens are closed"
+                "the new scope `{scope}` may reveal a blocked user name. So all other users of the client \
+                 {id} who logged in without this scope must log in again, and their usable join tokens are \
+                 revoked"
             ));
         }
         let is_new = !before.iter().any(|rule| (&rule.issuer, &rule.audience) == client);
@@ -29,8 +30,9 @@ pub(super) async fn note_changes(context: &Context, managers: &ManagerClient, be
             .filter(|rule| rule.issuer == *issuer && rule.audience != *id && relies_on_proof(rule));
         for other in others.filter(|_| is_new || !is.is_subset(&was)) {
             context.terminal.note(&format!(
-                "if the client {id} gets a user name that the rule {} does not get, its first login logs out and refuses that rule's people. \
-                 Give both the same scopes and claims",
+                "if the client {id} gets a user name that the rule {} does not get, the first such login \
+                 logs out the users of that rule, and Certus then refuses them. Give both rules the same \
+                 scopes and claims",
                 other.name
             ));
         }
@@ -38,7 +40,7 @@ pub(super) async fn note_changes(context: &Context, managers: &ManagerClient, be
     for former in before.iter().filter(|former| former.has_all_user_names) {
         if !after.iter().any(|rule| rule.name == former.name && rule.has_all_user_names) {
             context.terminal.note(&format!(
-                "without --all-user-names, everybody else who has logged in by {} must log in again",
+                "without --all-user-names, all other users of the rule {} must log in again",
                 former.name
             ));
         }
@@ -63,8 +65,9 @@ pub(super) async fn note_removal(context: &Context, managers: &ManagerClient, na
         let kept = BTreeSet::from_iter(of_client.flat_map(|other| Login::custom_scopes(&other.scopes)));
         if let Some(scope) = Login::custom_scopes(&removed.scopes).find(|scope| !kept.contains(scope)) {
             context.terminal.note(&format!(
-                "an address is blocked, so logins by the rule {} may then be refused for lack of the scope `{scope}`. \
-                 First give it that scope, or --all-user-names if the scope has no user name",
+                "an address is blocked, so logins by the rule {} may then be refused for lack of the scope \
+                 `{scope}`. First give that rule the scope. If the scope contains no user name, \
+                 --all-user-names is enough",
                 rule.name
             ));
         }
@@ -86,8 +89,9 @@ fn relies_on_proof(rule: &v1::AdmissionRule) -> bool {
 pub(super) fn note_needed_claims(context: &Context, rule: &v1::AdmissionRule) {
     if !rule.needed_claims.is_empty() {
         context.terminal.note(&format!(
-            "logins by the rule {} are refused unless they have {}: an address is blocked, and {}. Let the rule get that too. \
-             If it lacks no user name, add it again with --replace --all-user-names",
+            "logins by the rule {} are refused unless they have {}: an address is blocked, and {}. Make the \
+             identity provider send the same for this rule. If the rule already gets every user name, add \
+             it again with --replace --all-user-names",
             rule.name,
             rule.needed_claims.join(" and "),
             rule.needed_because

@@ -55,7 +55,7 @@ pub(super) async fn run(
     let token = text.trim();
     let claims = TokenClaims::read(token)
         .map_err(|why| {
-            why.explain().hint("the file must have the token alone: three parts with dots between them")
+            why.explain().hint("the file must contain only the JWT: three parts with dots between them")
         })?
         .registered;
     let managers = context.managers().await?;
@@ -63,25 +63,30 @@ pub(super) async fn run(
     let rule = rule.map(|rule| rule.to_string()).unwrap_or_default();
     let test = managers.test_rules(v1::TestRulesRequest { token: token.to_owned(), role, rule }).await?;
     let refusal = test.refusal.clone().and_then(explanation_from_wire);
-    let mut lines = vec![format!("token     {} of {}", line(&claims.subject), line(&claims.issuer))];
+    let mut lines = vec![format!("JWT       {} of {}", line(&claims.subject), line(&claims.issuer))];
     lines.extend(test.rules.iter().flat_map(describe));
     if test.rules.is_empty() {
         let mut issuers: Vec<String> = managers.rules().await?.into_iter().map(|rule| rule.issuer).collect();
         issuers.sort();
         issuers.dedup();
         lines.push(format!(
-            "rules     none is for this token; their issuers: {}",
+            "rules     none applies to this JWT; their identity providers: {}",
             if issuers.is_empty() { "none".to_owned() } else { issuers.join(", ") }
         ));
     }
-    lines.push(match (&refusal, test.chosen.as_str()) {
-        (Some(why), _) => format!("refused   {} {}", why.code, why.message),
-        (None, "") => "admitted  yes, unless its id is taken or another key has used it".to_owned(),
-        (None, rule) if test.only_renews => {
-            format!("admitted  yes, by {rule}, for renewals: its pod has joined, and is connected")
-        }
-        (None, rule) => format!("admitted  yes, by {rule}"),
-    });
+    lines.insert(
+        0,
+        match (&refusal, test.chosen.as_str()) {
+            (Some(why), _) => format!("refused   {} {}", why.code, why.message),
+            (None, "") => "accepted  unless its id is taken, or another key has used this JWT".to_owned(),
+            (None, rule) if test.only_renews => {
+                format!(
+                    "accepted  by the rule {rule}, for renewals only: its pod has joined, and is connected"
+                )
+            }
+            (None, rule) => format!("accepted  by the rule {rule}"),
+        },
+    );
     // Without a match, the lines above say more than the hint for a node.
     let has_match = test.rules.iter().any(|rule| !rule.node.is_empty());
     let hinted = refusal.as_ref().filter(|why| has_match && why.code != error_code::BEARER_REJECTED);
@@ -113,7 +118,7 @@ fn describe(verdict: &v1::RuleVerdict) -> Vec<String> {
         let names = if verdict.names.is_empty() {
             String::new()
         } else {
-            format!(", with the names {}", verdict.names.join(", "))
+            format!(", with the SANs {}", verdict.names.join(", "))
         };
         lines.push(format!("matches   {rule}: {}{names}", verdict.node));
     }

@@ -66,7 +66,7 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     let managers = context.managers().await?;
     let mut restored = managers.restored().await?;
     while approve.name.is_none() && !approve.dry_run && expects_nodes(&restored) {
-        context.terminal.progress("waiting for the nodes to return what they know");
+        context.terminal.progress("waiting for the workers to report later revocations and blocks");
         tokio::time::sleep(LOOK_EVERY).await;
         restored = managers.restored().await?;
     }
@@ -75,7 +75,10 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     let is_unknown =
         restored.restore.as_ref().is_some_and(|state| state.is_pending && state.witnesses.is_empty());
     if approve.name.is_some() && is_unknown {
-        context.terminal.note("no worker has returned its journal yet: check yourself that this holder was not removed or lowered");
+        context.terminal.note(
+            "no worker has sent its journal yet: check yourself that the certificate's \
+            owner was not removed, and has not lost permissions, since the backup",
+        );
     }
     let mut state = restored.restore.filter(|_| approve.name.is_none());
     let mut plan = RestorePlan::of_reports(&restored.reports)?;
@@ -91,9 +94,12 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     plan.approves = state.as_ref().and_then(restore::waits).is_some();
     let is_empty = plan.is_empty();
     if !is_empty && !approve.dry_run {
-        confirm(context, approve, &all_lines(&plan, state.as_ref()))?;
+        confirm(context, approve, &all_lines(&plan, state.as_ref(), false))?;
         let recorded = plan.carry_out(&managers, grant).await.map_err(|why| {
-            why.after("a part of this may be on record", "repeat the command: it shows what still waits")
+            why.after(
+                "some of these changes may be saved",
+                "repeat the command: it shows what still needs approval",
+            )
         })?;
         if let Some(state) = &mut state {
             let recorded = recorded.unwrap_or_default();
@@ -107,15 +113,14 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
         }
     }
     context.terminal.report(&plan_report(&plan, state.as_ref(), approve.dry_run), || {
-        let last = match (is_empty, approve.dry_run) {
-            (true, _) if !all_lines(&plan, state.as_ref()).is_empty() => {
-                "nothing else waits for this command"
-            }
-            (true, _) => "nothing waits for this command",
+        let lines = all_lines(&plan, state.as_ref(), !is_empty && !approve.dry_run);
+        let verdict = match (is_empty, approve.dry_run) {
+            (true, _) if !lines.is_empty() => "nothing else needs approval",
+            (true, _) => "nothing needs approval",
             (false, true) => "dry run   nothing was changed",
-            (false, false) => "approved  this is on record now",
+            (false, false) => "approved  the changes are saved",
         };
-        format!("{}{last}", all_lines(&plan, state.as_ref()))
+        format!("{verdict}\n{lines}").trim_end().to_owned()
     });
     if !is_empty && !approve.dry_run {
         let left = crate::events::steps::fetch(&managers).await.steps;
@@ -124,7 +129,7 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
         }
     }
     if more || plan.revocations.len() >= KEPT_AT_ONCE {
-        context.terminal.note("more may wait: run the command again");
+        context.terminal.note("more may need approval: run the command again");
     }
     Ok(Exit::Done)
 }
@@ -139,11 +144,11 @@ fn expects_nodes(restored: &v1::Restored) -> bool {
     })
 }
 
-fn all_lines(plan: &RestorePlan, state: Option<&v1::RestoreState>) -> String {
+fn all_lines(plan: &RestorePlan, state: Option<&v1::RestoreState>, is_done: bool) -> String {
     let revoked: Vec<String> = plan.revocations.values().filter_map(|one| one.holder.clone()).collect();
     let (before, after) =
-        state.map(|state| (state::known(state), state::left(state, &revoked))).unwrap_or_default();
-    [before, plan_lines(plan), after].concat().into_iter().map(|line| line + "\n").collect()
+        state.map(|state| (state::known(state), state::left(state, &revoked, is_done))).unwrap_or_default();
+    [before, plan_lines(plan, is_done), after].concat().into_iter().map(|line| line + "\n").collect()
 }
 
 /// Finds one certificate by its serial or by its node. An operator's certificate also needs the key hash that the
@@ -163,20 +168,24 @@ fn select(
         named.retain(has_key);
     }
     let unknown = |message| {
-        Diagnostic::new(error_code::UNKNOWN_NODE, message)
-            .hint("certus cert list --unknown shows the serials; after a restart of the manager, its holder must call again")
+        Diagnostic::new(error_code::UNKNOWN_NODE, message).hint(
+            "certus cert list --unknown shows the serials; after a restart of the manager, the \
+                certificate's owner must connect again",
+        )
     };
     let found = match (named.pop(), named.is_empty()) {
         (Some(found), true) => found,
         (Some(_), false) => return Err(unknown(format!("several unrecorded certificates are for `{name}`"))),
-        (None, _) => return Err(unknown(format!("`{name}` has not called with an unrecorded certificate"))),
+        (None, _) => {
+            return Err(unknown(format!("`{name}` has not connected with an unrecorded certificate")));
+        }
     };
     match key {
         Some(key) => compare_key(key, &hex(&found.key_hash))?,
         None if operator_of(&found).is_some() => {
             return Err(Diagnostic::new(
                 error_code::USAGE,
-                "an operator's certificate needs a look at the key",
+                "an operator's certificate requires that you verify the key",
             )
             .hint("add --key with the digits that the operator's own error shows"));
         }
@@ -198,11 +207,15 @@ fn confirm(context: &Context, approve: &Approve, lines: &str) -> Result<(), Diag
         .hint("add --yes to continue without a prompt"))
 }
 
-fn plan_lines(plan: &RestorePlan) -> Vec<String> {
+fn plan_lines(plan: &RestorePlan, is_done: bool) -> Vec<String> {
+    let (revoke, distrust, record) = match is_done {
+        true => ("revoked", "distrusted", "recorded"),
+        false => ("would revoke", "would distrust", "would record"),
+    };
     let mut lines = Vec::new();
     let returned = plan.returned.iter().map(|one| ("revoked", one));
     for (label, (cert, ReportedRevocation { revocation, holder, reporters })) in
-        returned.chain(plan.revocations.iter().map(|one| ("revoke", one)))
+        returned.chain(plan.revocations.iter().map(|one| (revoke, one)))
     {
         let holder = holder
             .as_deref()
@@ -216,32 +229,36 @@ fn plan_lines(plan: &RestorePlan) -> Vec<String> {
     }
     for (issuer, nodes) in &plan.distrusted {
         let why = match nodes.is_empty() {
-            true => "and the others of its manager: nodes renew; issue the other certificates from it again"
+            true => "and the other intermediates of its manager. Nodes renew by themselves; reissue all \
+                other certificates that they signed"
                 .to_owned(),
             false => reporters_text(nodes),
         };
-        lines.push(format!("distrust  issuer {}   {why}", issuer.key_hash.short()));
+        lines.push(format!("{distrust} intermediate CA {}   {why}", issuer.key_hash.short()));
     }
     for cert in &plan.recorded {
         let issuer = format::short_hash(&cert.id.clone().unwrap_or_default().issuer);
-        let unknown = if cert.is_issuer_unknown { ", which is not on record and retires" } else { "" };
+        let unknown =
+            if cert.is_issuer_unknown { ", which is not in the database and will be retired" } else { "" };
         lines.push(format!(
-            "record    {}   from {}   issuer {issuer}{unknown}",
+            "{record:<9} {}   from {}   intermediate CA {issuer}{unknown}",
             format::short_node(&cert.node),
             cert.address
         ));
     }
     for (cert, why) in &plan.skipped {
-        lines.push(format!("left      {}   {why}", format::short_node(&cert.node)));
+        lines.push(format!("skipped   {}   {why}", format::short_node(&cert.node)));
     }
     for issuer in plan.accepted.keys() {
         let digits = issuer.key_hash.to_string();
         lines.push(format!(
-                "accepted  issuer {} is newer than the backup: nodes accept it, and programs that read lists refuse it. If its manager was stolen: certus manager remove ID \
-                 --compromised --unrecorded. To end only that manager's issuers: certus approve --restored --distrust {}",
-                issuer.key_hash.short(),
-                &digits[..16]
-            ));
+            "accepted  intermediate CA {} is newer than the backup: nodes accept it, but applications \
+                 that check CRLs refuse it. If its manager was compromised: certus manager remove ID \
+                 --compromised --unrecorded. To only distrust that manager's intermediates: certus approve \
+                 --restored --distrust {}",
+            issuer.key_hash.short(),
+            &digits[..16]
+        ));
     }
     lines
 }
@@ -280,7 +297,7 @@ fn plan_report(plan: &RestorePlan, state: Option<&v1::RestoreState>, dry_run: bo
 
 fn reporters_text(nodes: &Reporters) -> String {
     if nodes.is_empty() {
-        return "follows from a returned withdrawal".to_owned();
+        return "caused by a change that a worker reported".to_owned();
     }
     let named: Vec<String> = nodes.iter().take(NAMED_MAX).map(|node| format::short_node(node)).collect();
     let more = if nodes.len() > NAMED_MAX { ", …" } else { "" };

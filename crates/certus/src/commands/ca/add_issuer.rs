@@ -30,7 +30,7 @@ pub(crate) async fn run(context: &Context, add: AddIssuer) -> Result<Exit, Diagn
     let path = dir.path_of(&root, &[]);
     path.and_then(|path| path.check_subtrees(&new.constraints)).map_err(|error| error.explain())?;
     if let Some(request) = dir.pending_request() {
-        let message = format!("the next issuer would replace the key of the request {request}");
+        let message = format!("the new intermediate CA would replace the key of the request {request}");
         let hint = "run `certus ca complete` with the signed certificate, or delete the request";
         return Err(Diagnostic::new(error_code::ALREADY_EXISTS, message).hint(hint));
     }
@@ -58,9 +58,12 @@ pub(crate) async fn run(context: &Context, add: AddIssuer) -> Result<Exit, Diagn
         let root = dir.root_files();
         let key = named.join(&root.key);
         let keep = if key.exists() && dir.key_uri(&root.key).is_none() {
-            format!("\nit signs from now on; move {} offline until you need the next one", in_shell(&key))
+            format!(
+                "\nthis intermediate CA signs from now on; move {} offline until you need another one",
+                in_shell(&key)
+            )
         } else {
-            "\nit signs from now on".to_owned()
+            "\nthis intermediate CA signs from now on".to_owned()
         };
         let lists = step_for_new_ca(&dir, &ca_dir::ca_path(&add.ca_args, None), &named);
         format!(

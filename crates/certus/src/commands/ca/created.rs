@@ -151,7 +151,7 @@ pub(crate) fn note_limits(context: &Context, leaves: &[MadeLeaf]) {
 }
 
 pub(crate) const DER_LACKS_ISSUER: &str =
-    "a DER file has only one certificate: verifiers also need the intermediate CA";
+    "a DER file has only one certificate: clients also need the intermediate CA";
 
 /// Notes a wildcard that clients reject.
 pub(crate) fn note_wildcard<'a>(context: &Context, names: impl Iterator<Item = &'a San>) {

@@ -54,8 +54,9 @@ pub(crate) async fn run(context: &Context, crl: CaCrl) -> Result<Exit, Diagnosti
     ca_dir::note_unknown_revocations(context, &dir)?;
     if dir.inventory().is_ok_and(|inventory| inventory.is_adopted()) {
         context.terminal.note(
-            "a cluster has adopted this CA, and these lists lack its revocations: use certus cluster crl. If the cluster lacks a key, \
-             certus cluster crl --add FILE publishes the list of that CA",
+            "a cluster has imported this CA, and these CRLs lack the cluster's revocations: use `certus \
+             cluster crl`. If the cluster lacks the key of a CA, `certus cluster crl --add FILE` publishes \
+             that CA's CRL",
         );
     }
     if let Some((out, gap)) = crl.out.as_ref().zip(gaps.iter().find(|gap| gap.stops_all)) {
@@ -97,7 +98,10 @@ pub(crate) async fn run(context: &Context, crl: CaCrl) -> Result<Exit, Diagnosti
     };
     let is_short = |list: &IssuedCrl| list.crl.next_update == Some(now.plus(lifetimes.usual));
     if crl.lifetime.is_some() && made.len() > 1 && made.first().is_some_and(is_short) {
-        context.terminal.note("the root's list has this lifetime too: before its key goes offline, run `ca crl` without --lifetime");
+        context.terminal.note(
+            "the root's CRL has this lifetime too: before its key goes offline, run `ca \
+            crl` without --lifetime",
+        );
     }
     let is_key_offline = |files: &Pair| {
         !dir.has(&files.key)
@@ -134,14 +138,14 @@ fn check_out(out: &Path, dir: &CaDir, crl: &CaCrl) -> Result<(), Diagnostic> {
         && out.metadata().is_ok_and(|old| old.is_file() && old.len() > 0)
         && !is_list()
     {
-        return Err(output_file::not_replaced(out, "it has something else than revocation lists"));
+        return Err(output_file::not_replaced(out, "it contains something other than CRLs"));
     }
     let old = out.is_file().then(|| crate::input::contents(out, None).ok()?.lists().ok()).flatten();
     dir.check_replaces(out, &old.unwrap_or_default()).map_err(|error| error.explain())?;
     if cas.len() > 1 && Ending::of(out) == Some(Ending::Der) {
         let why = Diagnostic::new(
             error_code::USAGE,
-            "programs read only one list from a DER file, and this CA has several",
+            "applications read only one CRL from a DER file, and this CA has several",
         );
         return Err(why.hint("choose a name that ends with .crl or .pem"));
     }
@@ -163,12 +167,15 @@ fn report_text(report: &Report, crl: &CaCrl, all_lists: Option<PathBuf>, cron: O
     };
     let mut lines: Vec<String> = all().enumerate().map(line).collect();
     if let Some(out) = &crl.out {
-        lines.push(format!("wrote {}   {}", out.display(), count(all().count() as u64, "list")));
+        lines.push(format!("wrote {}   {}", out.display(), count(all().count() as u64, "CRL")));
     }
     let Some(file) = crl.out.clone().or(all_lists) else { return lines.join("\n") };
     lines.push(format!("next  copy {} to the servers and clients: {CRL_SETTINGS}", in_shell(&file)));
     if let Some(line) = cron {
-        lines.push("      for the next lists, add this line to cron; append && and your commands to copy and reload:".to_owned());
+        lines.push(
+            "      to renew the CRLs, add this line to cron; append && and your commands to copy and reload:"
+                .to_owned(),
+        );
         lines.push(format!("      {line}"));
     }
     lines.join("\n")
@@ -189,7 +196,7 @@ pub(crate) fn command(dir: &CaDir, ca: &Path, needs_key: bool) -> String {
 /// it.
 pub(crate) fn enforcing_steps(command: &str, named: &Path) -> [String; 3] {
     [
-        format!("{command}   creates the lists, and the line for cron that renews them"),
+        format!("{command}   creates the CRLs, and prints the cron line that renews them"),
         format!("then copy {} to every host, now and after each renewal", in_shell(&named.join(ALL_LISTS))),
         format!(
             "once, on each host: add `crl: {ALL_LISTS}` to `tls`, with its path there, and reload (nginx: ssl_crl, and reload each time)"
@@ -261,7 +268,7 @@ pub(crate) fn step_for_new_ca(dir: &CaDir, ca: &Path, named: &Path) -> Option<St
     (dir.has(ALL_LISTS) || dir.cas().iter().any(|files| has_signed(files).is_some())).then(|| {
         let file = in_shell(&named.join(ALL_LISTS));
         let copy =
-            format!("copy {file} to the hosts that read lists: they refuse new certificates until then");
+            format!("copy {file} to the hosts that check CRLs: they refuse new certificates until then");
         if has_current_lists(dir) { copy } else { format!("{}   then {copy}", command(dir, ca, false)) }
     })
 }

@@ -49,8 +49,8 @@ pub(crate) fn text_lines(dependents: &[Dependent], ca: &Path) -> Vec<String> {
     let (untrusted, old): (Vec<_>, Vec<_>) = dependents.iter().partition(|one| one.is_untrusted());
     let mut lines = Vec::new();
     for (all, what) in [
-        (old, "of the old root, accepted until the rotation is finished"),
-        (untrusted, "of a CA that was replaced or revoked, no longer accepted"),
+        (old, "under the old root, accepted until the rotation is finished"),
+        (untrusted, "under a CA that was replaced or revoked, no longer accepted"),
     ] {
         if !all.is_empty() {
             let number = count(all.len() as u64, "certificate");

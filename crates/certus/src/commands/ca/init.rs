@@ -153,7 +153,7 @@ fn note_other_key_type(context: &Context, init: &CaInit, authorities: &[CreatedC
     let Some(wanted) = init.key_type.map(|key_type| key_type.to_string()) else { return };
     for ca in authorities.iter().filter(|ca| ca.key_type != wanted) {
         context.terminal.note(&format!(
-            "the key of {} exists in the token: it is {}, not {wanted}",
+            "the key of {} already exists in the PKCS#11 token: it is {}, not {wanted}",
             ca.name, ca.key_type
         ));
     }

@@ -56,7 +56,9 @@ pub(crate) async fn run(context: &Context, init: InitContainer) -> Result<Exit, 
         return Err(Diagnostic::new(error_code::USAGE, message).hint("--passphrase-file FILE"));
     }
     if init.jwt_lifetime > JwtPolicy::LIFETIME_MAX {
-        context.terminal.note(&format!("most services accept JWTs of at most {}", JwtPolicy::LIFETIME_MAX));
+        context
+            .terminal
+            .note(&format!("most applications accept JWTs of at most {}", JwtPolicy::LIFETIME_MAX));
     }
     let signals = init.keep.then(Signals::listen).transpose()?;
     let spec = service_spec(&init)?;
@@ -227,7 +229,7 @@ fn jwt_key(context: &Context, ca_args: &CaSelection, dir: &CaDir) -> Result<Priv
     let path = dir.file(JWT_KEY);
     if !path.exists() {
         if !dir.is_writable() {
-            let message = format!("there is no key for tokens: {}", path.display());
+            let message = format!("there is no key for JWTs: {}", path.display());
             let hint =
                 "create it with `certus key create --output jwt.key`, and add it to the Secret of the CA";
             return Err(Diagnostic::new(error_code::FILE, message).hint(hint));

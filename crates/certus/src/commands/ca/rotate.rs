@@ -49,7 +49,7 @@ pub(crate) async fn run(context: &Context, rotate: CaRotate) -> Result<Exit, Dia
             "this step of the rotation makes no such key",
         )
         .hint(
-            "--new-root-key is for the first step, and --issuer-key for --activate, if the CA has an issuer",
+            "--new-root-key is for the first step, and --issuer-key for --activate, if the CA has an intermediate",
         ));
     }
     let former = dir.root().map_err(|error| error.explain())?;
@@ -125,7 +125,7 @@ fn steps(step: &str, dir: &CaDir, named: &Path, rotate: &CaRotate, all_new: bool
     let root = dir.root_files().cert;
     let bundle = file(&dir.layout().bundle());
     let ca = options(rotate);
-    let deploy = "copy the new certificates to their hosts, and reload the services there";
+    let deploy = "copy the new certificates to their hosts, and reload the applications there";
     // Nothing is left to renew and deploy if all certificates are new.
     let if_old = |step: String| (!all_new).then_some(step);
     let renew = |which: &str| if_old(format!("certus cert renew {which} {ca}"));
@@ -167,7 +167,7 @@ fn steps(step: &str, dir: &CaDir, named: &Path, rotate: &CaRotate, all_new: bool
             Some(format!("copy {bundle} to every host: it no longer contains the old root")),
             is_mixed.then(|| {
                 format!(
-                    "issuers' keys are still in files; delete those below the old root: {}",
+                    "the keys of intermediate CAs are still in files; delete those below the old root: {}",
                     in_files.join(", ")
                 )
             }),
@@ -186,7 +186,14 @@ fn options(rotate: &CaRotate) -> String {
 }
 
 fn report_text(report: &Report) -> String {
-    let mut parts = Vec::new();
+    let verdict = match report.step {
+        "prepared" => "the root rotation is prepared: the next root does not sign yet",
+        "activated" => "the new root is active, and the old root is still trusted",
+        "emergency" => "replaced the root: this CA no longer trusts the old root",
+        "unfinished" => "did not start a rotation: certificates under an old CA are still in use",
+        _ => "finished the root rotation",
+    };
+    let mut parts = vec![verdict.to_owned()];
     if !report.made.is_empty() {
         parts.push(created_text(&report.made));
         parts.push(String::new());

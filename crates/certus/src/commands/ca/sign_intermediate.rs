@@ -50,7 +50,10 @@ pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exi
     let given = NameConstraints { permitted: sign.permit.clone(), excluded: sign.exclude.clone() };
     let former = former_constraints(&dir, &subject)?;
     if given.is_empty() && former.is_some() {
-        context.terminal.note("the name constraints of this CA's former certificate are kept; --permit and --exclude replace them");
+        context.terminal.note(
+            "the name constraints of this CA's previous certificate are kept; --permit \
+            and --exclude replace them",
+        );
     }
     let kept = former.or_else(|| certus_pki::Request::constraints_in(&der));
     let constraints = kept.filter(|_| given.is_empty()).unwrap_or(given);

@@ -146,14 +146,15 @@ fn report_text(report: &Report, named: &Path, now: UnixTime) -> String {
         };
         vec![
             ca.file.clone(),
-            ca.kind.to_owned(),
+            if ca.kind == "issuer" { "intermediate" } else { ca.kind }.to_owned(),
             ca.subject.clone(),
             ca.key_type.clone(),
             ca.not_after.relative_to(now),
             if ca.key_uri.is_some() { format!("{key}, not checked") } else { key.to_owned() },
         ]
     });
-    let mut text = format!("{} · {}\n\n", report.directory, report.layout);
+    let verdict = if needs_attention(report, now) { "needs attention" } else { "healthy" };
+    let mut text = format!("{verdict}: {} · {}\n\n", report.directory, report.layout);
     text.push_str(&table(&["FILE", "WHAT", "SUBJECT", "KEY", "EXPIRES", "KEY FILE"], rows));
     let ca = in_shell(named);
     let mut facts = vec![format!("{} valid", thousands(report.valid))];
@@ -178,12 +179,22 @@ fn report_text(report: &Report, named: &Path, now: UnixTime) -> String {
     let unlisted: u64 = report.authorities.iter().map(|ca| ca.revoked_unlisted).sum();
     if !overdue.is_empty() {
         let files = overdue.join(", ");
-        text.push_str(&format!(
-            "\nlists   the revocation list of {files} is overdue → certus ca crl --ca {ca}"
-        ));
+        text.push_str(&format!("\nCRL     the CRL of {files} is overdue → certus ca crl --ca {ca}"));
     } else if unlisted > 0 {
         let certs = count(unlisted, "certificate");
-        text.push_str(&format!("\nlists   {certs} revoked and not on a list yet → certus ca crl --ca {ca}"));
+        text.push_str(&format!("\nCRL     {certs} revoked and not on a CRL yet → certus ca crl --ca {ca}"));
     }
     text
+}
+
+/// Returns whether anything has expired or expires soon, or a key, a CRL or a rotation needs work.
+fn needs_attention(report: &Report, now: UnixTime) -> bool {
+    let soon = now.plus(certus_pki::Lifetime::from_days(SOON_DAYS));
+    let has_problem = |ca: &AuthorityData| {
+        ca.not_after < soon || ca.key == "unreadable" || ca.crl_overdue || ca.revoked_unlisted > 0
+    };
+    report.expired + report.ending_within_30_days > 0
+        || report.rotation.is_some()
+        || !report.dependents.is_empty()
+        || report.authorities.iter().any(has_problem)
 }

@@ -96,7 +96,7 @@ impl Signed {
         let state = match revoked.await {
             Ok(_) => "the new certificate is revoked; an earlier one stays valid".to_owned(),
             Err(_) => format!(
-                "the new certificate is on record: {}",
+                "the new certificate is valid, but was not saved. Revoke it: {}",
                 context.next_command(&format!("cert revoke {serial}"))
             ),
         };
@@ -110,11 +110,14 @@ impl Signed {
 
     /// Formats the files that were made, and the operator's next steps.
     pub(super) fn text(&self, context: &Context, made: &[CreatedCertificate]) -> String {
-        let from = warning_by_hand_at(format::now(), self.leaf.not_after).max(format::now()).date();
+        let now = format::now();
+        let from = warning_by_hand_at(now, self.leaf.not_after).max(now).date();
+        let from = if from == now.date() { "today".to_owned() } else { from };
         let roots = context.next_command("cluster bundle --output ca.crt");
         let key = made.iter().filter_map(|made| made.key_file.as_ref()).map(|key| format!("\n      {key}"));
         format!(
-            "{}{}\nnext  install it; its peers need the roots: {roots}\n      nothing renews it: `certus cluster status` warns from {from} on",
+            "{}{}\nnext  install the certificate; its peers need the roots: {roots}\n      it is not \
+             renewed automatically: `certus cluster status` warns of its expiry, starting {from}",
             created_text(made),
             key.collect::<String>()
         )

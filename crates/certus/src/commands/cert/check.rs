@@ -271,7 +271,7 @@ impl ExpiryCheck {
         for LatestCrl { ca: issuer, file, next_update } in lists {
             let since = next_update.relative_to(now);
             self.advice.push(format!(
-                "{file} is overdue since {since}: programs that check it reject every certificate"
+                "{file} is overdue since {since}: applications that check this CRL reject every certificate"
             ));
             let next_update = next_update.to_string();
             self.overdue_crls.push(OverdueCrl { file, issuer: issuer.subject, next_update });
@@ -373,7 +373,7 @@ impl ExpiryCheck {
     fn list(&mut self, place: &str, list: &Crl) {
         let Some(next_update) = list.next_update.filter(|next| *next < self.now) else { return };
         self.advice.push(format!(
-            "{place} is overdue since {}: programs that check it reject every certificate",
+            "{place} is overdue since {}: applications that check this CRL reject every certificate",
             next_update.relative_to(self.now)
         ));
         let file = place.to_owned();
@@ -403,10 +403,13 @@ fn report_text(report: &Report, check: &CertCheck, now: UnixTime) -> String {
     }
     let more = report.near.len().saturating_sub(SHOWN_MAX);
     let more = if more > 0 { format!(", {} not shown", thousands(more as u64)) } else { String::new() };
-    lines.push(match report.near.len() {
-        0 => format!("{certs} checked, none {when}{more}"),
-        some => format!("{} of {certs} {when}{more}", thousands(some as u64)),
-    });
+    lines.insert(
+        0,
+        match report.near.len() {
+            0 => format!("{certs} checked, none {when}{more}"),
+            some => format!("{} of {certs} {when}{more}", thousands(some as u64)),
+        },
+    );
     if !report.skipped.is_empty() {
         lines.push(format!("{} without a certificate", count(report.skipped.len() as u64, "file")));
     }

@@ -157,7 +157,7 @@ async fn show_issued(context: &Context, name: &str, info: &Info) -> Result<Exit,
         if !service.account.is_empty() {
             about += &format!("\n  {:<11}  {}", "account", service.account);
         } else {
-            about += &format!("\n  {:<11}  {}", "holder", format::service_holder(service));
+            about += &format!("\n  {:<11}  {}", "owner", format::service_holder(service));
         }
         text.push(format!("{}\n{about}", certificate_text(&certificate, info, now)));
         let issued = Some(IssuedData::of_service(service, now));
@@ -184,7 +184,8 @@ async fn show_issued(context: &Context, name: &str, info: &Info) -> Result<Exit,
 
 /// Returns the error for a certificate of which only the name is known, from its revocation.
 fn unrecorded(cert: &v1::Cert) -> Diagnostic {
-    let what = "only the name of this certificate is on record: it was issued after a backup was restored";
+    let what =
+        "the database has only the name of this certificate: it was issued after a backup was restored";
     let diagnostic = Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, what).fact("node", &cert.node);
     diagnostic.fact("revoked", cert.revoked_at.map_or_else(|| "no".to_owned(), format::rfc3339))
 }
@@ -192,14 +193,27 @@ fn unrecorded(cert: &v1::Cert) -> Diagnostic {
 /// Formats the managers' record of a certificate.
 fn record(cert: &v1::Cert, now: UnixTime) -> String {
     let state = State::of(cert, now);
+    let how = match cert.how.as_str() {
+        "founded" => "when the cluster was created",
+        "joined" => "at its join",
+        "renewed" => "at a renewal",
+        "acme" => "to an ACME client",
+        "worker" => "to a worker, for an application",
+        "kubelet" => "to a pod",
+        format::MANUAL => "manually",
+        other => other,
+    };
     let mut lines = vec![
-        format!("  {:<11}  {}, {}", "issued", cert.how, format::at(cert.issued_at).relative_to(now)),
+        format!("  {:<11}  {}, {how}", "issued", format::at(cert.issued_at).relative_to(now)),
         format!("  {:<11}  {}", "state", state.text(cert, now)),
     ];
     if state == State::Ok {
         let due = format::at(cert.renew_by).relative_to(now);
-        let renews =
-            if cert.how == format::MANUAL { format!("by hand; the status warns {due}") } else { due };
+        let renews = if cert.how == format::MANUAL {
+            format!("manually; `certus cluster status` warns of its expiry {due}")
+        } else {
+            due
+        };
         lines.push(format!("  {:<11}  {renews}", "renews"));
     }
     lines.join("\n")

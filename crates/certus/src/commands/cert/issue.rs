@@ -210,7 +210,7 @@ pub(crate) const fn usage(role: CertificateUse) -> Usage {
 pub(crate) fn note_nameless(context: &Context, role: CertificateUse, names: &Names) {
     if role == CertificateUse::Agent && !names.has_server_name() {
         context.terminal.note(
-            "the certificate has no name: the agent can connect to others, but clients that connect to it by name \
+            "the certificate has no SAN: the agent can connect to others, but clients that connect to it by name \
              reject it. To add one, use --dns NAME or --ip ADDRESS",
         );
     }

@@ -130,9 +130,9 @@ fn publish(
     let update = update_lists(context, dir, &renew.ca_args, secrets, now);
     let copy = format!("copy {} to the hosts", in_shell(&ca_dir::given_dir(&renew.ca_args).join(ALL_LISTS)));
     let step = match has_current_lists(dir) {
-        true => format!("{copy}: it lists the former certificates"),
+        true => format!("{copy}: it revokes the previous certificates"),
         false => format!(
-            "{}   creates the lists; {copy}",
+            "{}   creates the CRLs; {copy}",
             command(dir, &ca_dir::ca_path(&renew.ca_args, None), false)
         ),
     };
@@ -241,9 +241,10 @@ fn report(
         serial: issued.serial.to_string(),
         file: (!issued.file.is_empty()).then(|| issued.file.clone()),
         why: match reason {
-            SkipReason::CaExpires => format!("its CA ends too soon: {}", expiry.next_step),
+            SkipReason::CaExpires => format!("its CA expires too soon: {}", expiry.next_step),
             SkipReason::NoIssuer(issuer) => format!(
-                "its issuer {issuer} has expired, is revoked, or lacks its key: add --ca-key FILE, or name the file of another intermediate with --ca"
+                "its CA {issuer} has expired, is revoked, or lacks its key: add --ca-key FILE, or name the \
+                 file of another intermediate with --ca"
             ),
             SkipReason::Files(error) => ca_dir::with_ca_option(&error.to_string(), &renew.ca_args),
             SkipReason::Refused(error) => error.explain().message,
@@ -288,8 +289,8 @@ fn report_text(
             let ends = old.not_after.relative_to(now);
             vec![old.name.clone(), old.role.to_owned(), ends, old.state.to_owned(), old.file.clone()]
         });
-        parts.push(table(&["NAME", "ROLE", "EXPIRES", "STATE", "FILE"], rows));
         parts.push(format!("{} would be renewed", count(old.len() as u64, "certificate")));
+        parts.push(table(&["NAME", "ROLE", "EXPIRES", "STATE", "FILE"], rows));
     }
     for same in report.left.chunk_by(|one, other| one.why == other.why) {
         let names: Vec<&str> = same.iter().map(|left| left.name.as_str()).collect();
@@ -301,7 +302,7 @@ fn report_text(
         parts.push(format!("nothing to renew{next}"));
     }
     let copy = (!report.made.is_empty())
-        .then(|| "copy them to their hosts, and reload the services there".to_owned());
+        .then(|| "copy them to their hosts, and reload the applications there".to_owned());
     let steps: Vec<String> = copy.into_iter().chain(list_step).collect();
     if !steps.is_empty() {
         parts.push(format!("next  {}", steps.join("\n      ")));

@@ -79,9 +79,9 @@ async fn notify_node(context: &Context, name: &str) -> Result<Exit, Diagnostic> 
     if let Some(service) = reply.service {
         let report = RequestedReport { service };
         let when = match reply.node.as_str() {
-            "" => "its ACME client renews when it looks next, if it supports ACME Renewal Information"
+            "" => "its ACME client renews at its next check, if the client supports ACME Renewal Information"
                 .to_owned(),
-            _ => "the workers that keep it renew it at once, or when they are back".to_owned(),
+            _ => "connected workers renew it now, and offline workers when they reconnect".to_owned(),
         };
         context.terminal.report(&report, || format!("requested {}: {when}", report.service));
         return Ok(Exit::Done);
@@ -94,9 +94,11 @@ async fn notify_node(context: &Context, name: &str) -> Result<Exit, Diagnostic> 
     context.terminal.report(&report, || match (connected, is_client) {
         (true, _) => format!("notified  {node} renews now with a new key; its connections stay open"),
         (false, true) => {
-            format!("later     {node} renews when it is used; to do it now, run `certus cert rotate` there")
+            format!(
+                "requested {node} renews with its next command; to renew now, run `certus cert rotate` there"
+            )
         }
-        (false, false) => format!("later     {node} is not connected; it renews when it is back"),
+        (false, false) => format!("requested {node} is not connected; it renews when it reconnects"),
     });
     Ok(Exit::Done)
 }
@@ -106,10 +108,10 @@ async fn rotate_own(context: &Context) -> Result<Exit, Diagnostic> {
     let stored = context.managers().await?.renew(context.home()?).await?;
     let revoked = async { context.managers().await?.revoke_former().await };
     revoked.await.map_err(|why| {
-        why.after("the new key is saved and the former one is still valid", "repeat the command")
+        why.after("the new key is saved and the previous one is still valid", "repeat the command")
     })?;
     show(context, &Renewed::of(&stored.leaf));
-    context.terminal.info("the former key is revoked");
+    context.terminal.info("the previous key is revoked");
     Ok(Exit::Done)
 }
 

@@ -110,9 +110,12 @@ fn granted_subject(
         let message =
             format!("the request's subject, {requested}, has no common name, and no name was given");
         return Err(Diagnostic::new(error_code::NAME_NOT_ALLOWED, message)
-            .hint("give the certificate a name with --cn, or grant the whole subject with --subject"));
+            .hint("give the certificate a name with --cn, or set the whole subject with --subject"));
     }
-    context.terminal.note(&format!("the requested subject {requested} is reduced to its name, because programs take its other parts for a group or a user; to grant them, use --subject"));
+    context.terminal.note(&format!(
+        "the requested subject {requested} is reduced to its name, because \
+        applications read its other parts as a group or a user; to keep them, use --subject"
+    ));
     Ok(plain)
 }
 
@@ -135,7 +138,10 @@ fn granted_common_name(
             return Err(Diagnostic::new(error_code::NAME_NOT_ALLOWED, message)
                 .hint("allow its common name with --allow-name PATTERN, or set one with --cn"));
         }
-        context.terminal.note(&format!("the common name is that of the request, {common_name}; programs take it for a user or a host, and --cn sets another"));
+        context.terminal.note(&format!(
+            "the common name {common_name} comes from the request, and \
+            applications read it as a user or a host; --cn sets another"
+        ));
         return Ok(requested);
     };
     // Verifiers ignore the common name of a server that has a DNS name, but libpq still compares it with an IP address.
@@ -150,7 +156,10 @@ fn granted_common_name(
     if is_single && (is_ignored || names.iter().any(|name| name.value() == common_name)) {
         return Ok(requested);
     }
-    context.terminal.note(&format!("the requested subject {requested} is left out, because programs take its common name for a user or a host; to grant it, use --cn or --subject"));
+    context.terminal.note(&format!(
+        "the requested subject {requested} is left out, because applications \
+        read its common name as a user or a host; to keep it, use --cn or --subject"
+    ));
     Ok(Subject::common_name(&first).unwrap_or_else(|_| Subject::empty()))
 }
 
@@ -194,7 +203,7 @@ fn note_left_out(context: &Context, parsed: &ParsedRequest, names: &Names) {
     let left_out = requested.filter(|requested| !names.iter().any(|name| Some(name) == *requested)).count();
     if left_out > 0 {
         context.terminal.note(&format!(
-            "{left_out} of the requested names are left out; to accept names, use --allow-name"
+            "{left_out} of the requested SANs are left out; to accept them, use --allow-name"
         ));
     }
 }

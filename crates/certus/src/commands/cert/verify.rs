@@ -149,7 +149,7 @@ fn report_text(
         let word = match index {
             0 => "is",
             last if last + 1 == chain.path.len() => "root",
-            _ => "below",
+            _ => "via",
         };
         lines.push(format!("{word:<6}  {}, until {}", cert.subject, format::expiry(cert.not_after, at)));
     }
@@ -160,7 +160,7 @@ fn report_text(
         _ => {}
     }
     if let Some(remark) = remark {
-        lines.push(format!("remark  other programs may refuse it. {}", remark.explain()));
+        lines.push(format!("remark  other applications may refuse it. {}", remark.explain()));
     }
     lines.join("\n")
 }

@@ -68,11 +68,12 @@ impl Adoption {
         if root.issuer_der != root.subject_der {
             let why = Diagnostic::new(
                 error_code::IMPORT,
-                format!("{} is an intermediate CA, and a cluster adopts a root", root.subject),
+                format!("{} is an intermediate CA, and a cluster can only import a root", root.subject),
             );
             let source = in_shell(&ca_dir::given_dir(&selection));
             let hint = format!(
-                "certus ca import {source} --root FILE --output-dir DIR joins both; then use --from-ca DIR"
+                "certus ca import {source} --root FILE --output-dir DIR combines it with its root; then use \
+                 --from-ca DIR"
             );
             return Err(why.fact("its issuer", &root.issuer).hint(hint));
         }
@@ -116,16 +117,16 @@ impl Adoption {
             Some(signing) => Some(signing),
             None if !allows_cross_sign => {
                 context.terminal.note(&format!(
-                    "the path length of {} leaves no room for the cluster's root and issuer, so programs need both roots: \
-                     certus cluster bundle prints that of the cluster",
+                    "the path length of {} leaves no room for the cluster's root and intermediate CA, so \
+                     applications must trust both roots: `certus cluster bundle` prints the cluster's root",
                     root.subject
                 ));
                 None
             }
             None => {
                 context.terminal.note(&format!(
-                    "the key of {} is not there, so programs that trust only this CA will not accept the cluster: \
-                     name it with --ca-key",
+                    "the key of {} is missing, so applications that trust only this CA will not accept the \
+                     cluster: give the key with --ca-key",
                     root.subject
                 ));
                 None
@@ -165,20 +166,22 @@ impl Adoption {
         let certs = count(self.leaves, "certificate");
         let key = root.key_hash().short();
         let until = root.not_after.date();
-        let mut text = format!("\nadopted   {}   root {key}, until {until}; {certs} on record", root.subject);
+        let mut text =
+            format!("\nimported  {}   root {key}, until {until}; {certs} in the database", root.subject);
         if !*self.is_cross_signed.lock() {
-            text += "\n          programs that trust only this CA do not accept the cluster's nodes";
+            text += "\n          applications that trust only this CA do not accept the cluster's nodes";
         }
         for ca in &self.unknown {
-            text +=
-                &format!("\n          what {ca} has revoked elsewhere is unknown here, and nodes accept it");
+            text += &format!(
+                "\n          the earlier revocations of {ca} are unknown, so nodes accept those certificates"
+            );
         }
         text + &lists::text(&self.lists)
     }
 }
 
 /// The way to adopt a CA although its keys are not at hand.
-const WITHOUT_KEYS: &str = "With --without-ca-keys, the cluster never adds a revocation to this CA's lists";
+const WITHOUT_KEYS: &str = "With --without-ca-keys, the cluster never adds a revocation to this CA's CRLs";
 
 /// Refuses if a key does not open, or if the cluster would get none because one is missing. It cannot get a key later.
 fn require_keys(handovers: &[Handover]) -> Result<(), Diagnostic> {
@@ -215,7 +218,7 @@ fn cross_sign(
     Arc::new(move |root: &Certificate| {
         if keys.contains(&root.key_hash()) {
             let message =
-                "the key of --root-key belongs to the adopted CA, and the cluster's root needs its own";
+                "the key of --root-key belongs to the imported CA, and the cluster's root needs its own";
             return Err(
                 Diagnostic::new(error_code::USAGE, message).hint("choose another `object` in the URI")
             );

@@ -96,7 +96,7 @@ async fn set_unlock_key(
         why.hint("the manager is unchanged: repeat the command with another output, before the manager stops")
     })?;
     manager.post::<Answer>(route, key.as_str().to_owned()).await.map_err(|why| {
-        why.fact("the printed key", "may not be in use: keep it, and any former one")
+        why.fact("the printed key", "may not be in use: keep it, and any previous one")
             .hint("if the manager still runs, repeat the command before it stops")
     })?;
     if !context.terminal.json() {

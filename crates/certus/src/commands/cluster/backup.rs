@@ -97,7 +97,7 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
     let removed = args.keep.map(|keep| backup::remove_old(&options.file, &file, keep as usize)).transpose();
     let removed = removed.map_err(|error| {
         let done = format!("the backup {} is written and checked", file.display());
-        error.explain().after(done, "delete the older ones by hand")
+        error.explain().after(done, "delete the older ones yourself")
     })?;
     let report = Report {
         file: file.display().to_string(),
@@ -107,7 +107,7 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
     };
     let text = || {
         format!(
-            "backup    {}   {} bytes, {} in {}\n{}{}\nchecked   complete; sha256 {}",
+            "saved     {}   {} bytes, {} in {}\n{}{}\nchecked   complete; sha256 {}",
             report.file,
             thousands(made.bytes),
             count(made.rows, "row"),
@@ -139,7 +139,8 @@ pub(crate) fn file_or_newest(path: &Path, passphrase: &Passphrase) -> Result<Pat
 pub(crate) fn what(backup: &backup::Backup) -> String {
     let unconfirmed = backup.unconfirmed_since().map_or_else(String::new, |since| {
         format!(
-            "\nwarning   made without a majority: it lacks what other managers may have changed since {since}"
+            "\nwarning   made without a quorum: the backup lacks any changes that other managers have made \
+             since {since}"
         )
     });
     format!(
@@ -153,9 +154,9 @@ pub(crate) fn lacks(backup: &backup::Backup) -> String {
     let line = |key: &AbsentKey| {
         let of = match key.of {
             KeyOf::Root => "the root",
-            KeyOf::NodesIssuer => "an issuer for nodes",
-            KeyOf::ServicesIssuer => "an issuer for services",
-            KeyOf::Former => "a former CA that still signs lists",
+            KeyOf::NodesIssuer => "an intermediate CA for nodes",
+            KeyOf::ServicesIssuer => "an intermediate CA for applications",
+            KeyOf::Former => "a previous CA that still signs CRLs",
         };
         let hash = key.key_hash.parse::<Sha256>().map(|hash| hash.short()).unwrap_or_default();
         format!("\nlacks     the key of {of}, {hash}: {}", key.uri.as_deref().unwrap_or("offline"))
@@ -169,10 +170,16 @@ fn restore_needs(absent: &[AbsentKey]) -> Option<&'static str> {
     let lacks = |of| absent.iter().any(|key| key.of == of);
     match (lacks(KeyOf::Root), lacks(KeyOf::NodesIssuer) || lacks(KeyOf::ServicesIssuer)) {
         (false, false) => None,
-        (true, false) => Some("the root's key (--root-key) only if the issuers have expired by then"),
-        (false, true) => Some("the issuers' token, or a place for new issuers (--issuer-key)"),
+        (true, false) => {
+            Some("the root's key (--root-key) only if the intermediate CAs have expired by then")
+        }
+        (false, true) => {
+            Some("the HSM of the intermediate CAs, or a place for new intermediate keys (--issuer-key)")
+        }
         (true, true) => Some(
-            "the issuers' token, or else the root's key (--root-key) and a place for new issuers (--issuer-key). If both are lost, this backup is useless",
+            "the HSM of the intermediate CAs, or else the root's key (--root-key) and a place for new \
+             intermediate keys (--issuer-key). If the HSM and the root's key are both lost, this backup is \
+             useless",
         ),
     }
 }

@@ -58,7 +58,10 @@ pub(crate) async fn run(context: &Context, clock: Clock) -> Result<Exit, Diagnos
     context.terminal.report(&report, || {
         let set_back = match &report.set_back_from {
             Some(from) => format!(
-                "from {from}. Managers and nodes replace their certificates from the future by themselves. Start those that are stopped. A manager that missed the expiry of its issuer must join anew; certus cluster status then shows what is left. If your own identity is from that time, run on a manager's machine: certus cluster operators create --data-dir DIR"
+                "from {from}. Managers and nodes replace their future-dated certificates automatically; \
+                 start any that are stopped. A manager whose intermediate CA expired meanwhile must join \
+                 again. `certus cluster status` then shows the remaining tasks. If your own certificate is \
+                 future-dated, run on a manager's machine: certus cluster operators create --data-dir DIR"
             ),
             None => "no: the cluster's time was not ahead".to_owned(),
         };
@@ -91,9 +94,10 @@ async fn show(context: &Context) -> Result<Exit, Diagnostic> {
     let mut faults = alarms::of(&status);
     faults.retain(|alarm| alarm.kind == Kind::ClockWrong);
     context.terminal.report(&report, || {
-        let mut lines = vec![format!("here      {}", format::now())];
+        let verdict = if faults.is_empty() { "no clock fault is reported" } else { "a clock is wrong" };
+        let mut lines = vec![verdict.to_owned(), format!("here      {}", format::now())];
         for clock in &report.managers {
-            let now = clock.now.as_deref().unwrap_or("unknown: it is away");
+            let now = clock.now.as_deref().unwrap_or("unknown: the manager is unreachable");
             lines.push(format!("{:<9} {now}", format::short_node(&clock.manager)));
         }
         lines.extend(

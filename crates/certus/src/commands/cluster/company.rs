@@ -19,7 +19,8 @@ use crate::input::is_stdio;
 use crate::output::format;
 use crate::output::terminal::Exit;
 
-const FOR_GNUTLS: &str = "GnuTLS programs that have only the cluster's root refuse the longer chain, until their file has the company's root too";
+const FOR_GNUTLS: &str = "GnuTLS applications that trust only the cluster's root refuse the longer chain, \
+    until they also trust the external root";
 
 #[derive(Serialize)]
 struct Requested {
@@ -87,16 +88,16 @@ pub(super) fn text(company: &v1::CompanySignature) -> Vec<(&'static str, String)
         "signed" => "has signed the root,",
         "expired" => "had signed",
         "missing" => "is in no chain; its last signature was issued",
-        _ => "has signed a former root,",
+        _ => "has signed a previous root,",
     };
     let mut lines = vec![(
-        "company",
+        "external",
         format!("{} {which} until {} ({})", data.root, end.date(), end.relative_to(format::now())),
     )];
     for (words, list) in [
         ("permitted", &data.permitted),
         ("excluded", &data.excluded),
-        ("refused by the company's programs", &data.names_outside),
+        ("refused by applications that trust the external root", &data.names_outside),
     ] {
         lines.extend((!list.is_empty()).then(|| ("names", format!("{words}: {}", list.join(", ")))));
     }
@@ -116,11 +117,13 @@ pub(super) async fn request(context: &Context, args: RequestRoot) -> Result<Exit
         subject: root.subject.clone(),
         root_key_hash: root.key_hash().to_string(),
         ask_for: vec![
-            "a subordinate CA with a path length of 1 or more, marked critical; 0 cannot work, because each manager has an issuer".to_owned(),
-            format!("the subject unchanged, and no alternative name: {}", root.subject),
+            "a subordinate CA with a path length of 1 or more, marked critical; 0 cannot work, because each \
+             manager has an intermediate CA".to_owned(),
+            format!("the subject unchanged, and no SAN: {}", root.subject),
             format!("the subject key identifier {}", key_id.join(":")),
             "the key usages keyCertSign and cRLSign; no extended key usage, or both serverAuth and clientAuth".to_owned(),
-            "name constraints, if any, on DNS names and IP ranges only, with all names of nodes and services".to_owned(),
+            "name constraints, if any, on DNS names and IP ranges only, with all SANs of nodes and \
+             applications".to_owned(),
         ],
     };
     if report.file.is_some() || !context.terminal.json() {
@@ -128,8 +131,8 @@ pub(super) async fn request(context: &Context, args: RequestRoot) -> Result<Exit
     }
     if root.key_id() != root.public_key.sha1_key_id() {
         context.terminal.note(
-            "an earlier version made this root, with a key identifier that most CAs do not keep. If the company cannot \
-             copy it, run `certus cluster root rotate` first",
+            "an earlier version made this root, with a key identifier that most CAs do not keep. If the \
+             external CA cannot copy it, run `certus cluster root rotate` first",
         );
     }
     let advice = format!(
@@ -140,7 +143,7 @@ pub(super) async fn request(context: &Context, args: RequestRoot) -> Result<Exit
         None if !context.terminal.json() => context.terminal.info(&advice),
         file => context.terminal.report(&report, || {
             format!(
-                "request   {}   for root {}\n{advice}",
+                "created   {}   a CSR for root {}\n{advice}",
                 file.as_deref().unwrap_or_default(),
                 root.key_hash().short()
             )
@@ -193,7 +196,7 @@ pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Ex
     let can_ask = context.terminal.can_ask();
     let is_new = before.len() <= 2 && (can_ask || !status.issuers_for_services.is_empty());
     if has_intermediate && (is_new || !losses.is_empty()) {
-        losses.push((FOR_GNUTLS.to_owned(), "give GnuTLS programs the company's root first"));
+        losses.push((FOR_GNUTLS.to_owned(), "give GnuTLS applications the external root first"));
     }
     if !losses.is_empty() && !args.yes {
         let (what, remedies): (Vec<_>, Vec<_>) = losses.into_iter().unzip();
@@ -207,16 +210,20 @@ pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Ex
     request.set_step(Step::Complete);
     let reply = managers.company_root(request).await?;
     let mut next = vec![
-        "check the programs that accept any client of the company's root: they now accept every node"
+        "check the applications that accept any client under the external root: they now accept every node"
             .to_owned(),
         "make a backup: older ones lack the signature".to_owned(),
     ];
     if before.is_empty() && !status.issuers_for_services.is_empty() {
-        next.push("issue again the certificates by hand that the company's programs must accept: they keep their chain".to_owned());
+        next.push(
+            "reissue the manually issued certificates that must chain to the external root: existing \
+            ones keep their old chain"
+                .to_owned(),
+        );
     }
     let mut permitted = reply.company.iter().flat_map(|company| CompanyData::of(company).permitted);
     if permitted.any(|subtree| subtree.starts_with("dns:")) {
-        next.push("give a permitted --san to each node that GnuTLS programs must accept".to_owned());
+        next.push("give a permitted --san to each node that GnuTLS applications must accept".to_owned());
     }
     next.extend(for_gnutls);
     report(context, &managers, "signed", reply, args.timeout, next).await
@@ -231,7 +238,7 @@ fn lost_roots(unreachable: &[String], before: &[Vec<u8>]) -> Vec<(String, &'stat
         .map(String::as_str)
         .partition(|name| company.iter().any(|ca| name.starts_with(&ca.subject)));
     [
-        (of_company, "", "give them the company's root of this answer first"),
+        (of_company, "", "first give them the external root of the new chain"),
         (
             own,
             ", and so will such nodes until they reach a manager",
@@ -241,7 +248,10 @@ fn lost_roots(unreachable: &[String], before: &[Vec<u8>]) -> Vec<(String, &'stat
     .into_iter()
     .filter(|(names, ..)| !names.is_empty())
     .map(|(names, nodes, remedy)| {
-        (format!("programs that have only `{}` will refuse the cluster{nodes}", names.join("` or `")), remedy)
+        (
+            format!("applications that trust only `{}` will refuse the cluster{nodes}", names.join("` or `")),
+            remedy,
+        )
     })
     .collect()
 }
@@ -257,7 +267,8 @@ pub(super) async fn remove_signature(context: &Context, args: &RemoveSignature) 
 fn revocation_step(company: &v1::CompanySignature) -> Option<String> {
     (!company.serials.is_empty()).then(|| {
         format!(
-            "once no holder presents them, have the company revoke its certificates for the cluster's roots: serial {}",
+            "once no chain in use contains them, ask the external CA to revoke its certificates for the \
+             cluster's roots: serial {}",
             company.serials.join(", ")
         )
     })
@@ -294,17 +305,20 @@ async fn report(
     context.terminal.report(&report, || {
         let line = |(label, value): (&str, String)| format!("{label:<9} {value}");
         let company = reply.company.as_ref().map_or_else(
-            || vec![("company", "none: chains have no signature from `root complete`".to_owned())],
+            || vec![("external", "none: no external CA signs the cluster's root".to_owned())],
             text,
         );
-        let mut lines: Vec<String> = company.into_iter().map(line).collect();
-        lines.push(match &enforcement {
-            Some(enforcement) => enforced(enforcement, format::now()) + &effects::lines(&report.effects),
-            None if step == "checked" => {
-                "dry run: the answer would be accepted; nothing was changed".to_owned()
-            }
-            None => "nothing was changed".to_owned(),
-        });
+        let verdict = match (step, &enforcement) {
+            ("checked", _) => "dry run   the signed certificate would be accepted; nothing was changed",
+            (_, None) => "nothing was changed",
+            ("removed", _) => "removed   the signature of the external CA",
+            _ => "installed the signature of the external CA",
+        };
+        let mut lines = vec![verdict.to_owned()];
+        lines.extend(company.into_iter().map(line));
+        if let Some(enforcement) = &enforcement {
+            lines.push(enforced(enforcement, format::now()) + &effects::lines(&report.effects));
+        }
         lines.extend(std::iter::once("next").chain(std::iter::repeat("")).zip(report.next.clone()).map(line));
         lines.join("\n") + &steps::lines(&left, 9)
     });

@@ -62,21 +62,22 @@ pub(crate) async fn run(context: &Context, args: &ClusterCrl) -> Result<Exit, Di
         Some(file) => {
             files::write(context, file, content.as_bytes(), files::PUBLIC, args.force)?;
             let revoked: usize = report.lists.iter().map(|list| list.revoked).sum();
-            let lists = count(report.lists.len() as u64, "list");
+            let lists = count(report.lists.len() as u64, "CRL");
             let revoked = count(revoked as u64, "revoked certificate");
             context.terminal.report(&report, || format!("written   {}   {lists}, {revoked}", file.display()));
         }
     }
     if !report.behind.is_empty() {
         context.terminal.note(&format!(
-            "the list of {} lacks the last revocations: only that manager can sign it, and it or its PKCS#11 token does not answer",
+            "the CRL of {} lacks the latest revocations: only that manager can sign the CRL, and the \
+             manager or its HSM does not answer",
             report.behind.join(", ")
         ));
     }
     if answer.incomplete.iter().any(|ca| ca.manager.is_empty() && !ca.retiring) {
         context
             .terminal
-            .note("the root's list lacks the last revocations: the leader cannot use the root's key now");
+            .note("the root's CRL lacks the latest revocations: the leader cannot use the root's key now");
     }
     for manager in &report.removed {
         context.terminal.note(&final_list(manager));
@@ -113,7 +114,8 @@ async fn add(context: &Context, file: &Path) -> Result<Exit, Diagnostic> {
     if report.unknown > 0 {
         let unknown = count(report.unknown, "certificate");
         context.terminal.note(&format!(
-            "{unknown} on the lists had expired at the adoption, or came later: nodes do not refuse those"
+            "{unknown} on the CRLs had expired before the import, or were issued after it: nodes do not \
+             enforce those revocations"
         ));
     }
     Ok(Exit::Done)
@@ -124,7 +126,7 @@ fn refuse_without_root(answer: &v1::RevocationListSet) -> Result<(), Diagnostic>
     if !answer.incomplete.iter().any(|ca| ca.manager.is_empty() && ca.missing) {
         return Ok(());
     }
-    let message = "the cluster's root has not signed a revocation list yet";
+    let message = "the cluster's root has not signed a CRL yet";
     Err(Diagnostic::new(error_code::UNAVAILABLE, message)
         .fact("without it", "nginx and others refuse every client")
         .hint(

@@ -20,7 +20,7 @@ pub(crate) async fn run(context: &Context, done: Done) -> Result<Exit, Diagnosti
     let left = context.managers().await?.end_step(&done.step, done.skip).await?.steps;
     let report = Report { step: done.step, skipped: done.skip, steps: steps::data(&left) };
     context.terminal.report(&report, || {
-        let rest = if left.is_empty() { "; no step is left".to_owned() } else { steps::lines(&left, 9) };
+        let rest = if left.is_empty() { "; no task is left".to_owned() } else { steps::lines(&left, 9) };
         format!("{:<9} {}{rest}", if done.skip { "skipped" } else { "done" }, report.step)
     });
     Ok(Exit::Done)

@@ -166,7 +166,8 @@ fn report_text(report: &Report, created: &InitResult, advertise: Option<&str>) -
         .parse()
         .is_ok_and(|address: SocketAddr| address.ip().is_loopback());
     let only_here = if is_local {
-        "\n          on this machine only; for others, give the manager --listen or --advertise"
+        "\n          this URL works on this machine only; for other machines, give the manager --listen or \
+         --advertise"
     } else {
         ""
     };

@@ -65,12 +65,12 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
     let root = pinned.map(|root| root.key_hash()).ok_or_else(|| {
         Diagnostic::new(
             error_code::WRONG_PIN,
-            "the manager's trust bundle does not contain the root that the token pins",
+            "the manager's trust bundle does not contain the root that the join token names",
         )
     })?;
     home.keep(&fresh, KnownCluster::new(&cluster, address.clone(), root)).map_err(|why| {
         why.after(
-            "the operator has a new certificate that is not saved, and her former ones are revoked",
+            "the operator has a new certificate that is not saved, and the previous certificates are revoked",
             "repeat the command with --force",
         )
     })?;
@@ -80,7 +80,7 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
         address,
         home: home.dir().display().to_string(),
     };
-    let text = || format!("operator  {}   saved in {}", report.operator, report.home);
+    let text = || format!("created   {}   saved in {}", report.operator, report.home);
     context.terminal.report(&report, text);
     Ok(Exit::Done)
 }
@@ -123,6 +123,7 @@ async fn token(data_dir: &Path, id: &NodeId) -> Result<JoinToken, Diagnostic> {
     }
     let token = zeroize::Zeroizing::new(answer);
     token.parse().map_err(|error: certus_pki::token::TokenError| {
-        Diagnostic::new(error_code::BAD_MESSAGE, "the manager's reply is not a token").fact("because", error)
+        Diagnostic::new(error_code::BAD_MESSAGE, "the manager's reply is not a join token")
+            .fact("because", error)
     })
 }

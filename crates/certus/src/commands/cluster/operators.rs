@@ -64,7 +64,7 @@ pub(crate) async fn run(context: &Context, operators: Operators) -> Result<Exit,
             };
             let text = || {
                 format!(
-                    "changed   {}   it has the grant {grant}{}",
+                    "changed   {}   now has the permission level {grant}{}",
                     changed.node,
                     effects::lines(&changed.effects)
                 )
@@ -114,9 +114,9 @@ async fn remove_person(
     let is_unknown = note_unknown(context, managers, &target, false).await;
     if is_unknown && compromised {
         context.terminal.note(
-            "this command has not withdrawn what the thief has made. Find her id in `certus cluster audit`, and run: \
-             certus cluster operators remove ID --compromised",
-    );
+            "this command has not revoked what the attacker created. Find the operator's id in `certus \
+             cluster audit`, and run: certus cluster operators remove ID --compromised",
+        );
     }
     Ok(if is_unknown { Exit::Problems } else { Exit::Done })
 }
@@ -132,9 +132,11 @@ async fn refuse_second_key(managers: &ManagerClient, id: &str) -> Result<(), Dia
     };
     let Some(cert) = certs.iter().find(is_hers) else { return Ok(()) };
     let (id, serial) = (format::short_node(&cert.node), certus_client::operator::restored::serial_of(cert));
-    let message = format!("{id} has a key from after the backup, which may have replaced the one on record");
+    let message =
+        format!("{id} has a key from after the backup, which may have replaced the key in the database");
     Err(Diagnostic::new(error_code::RESTORE_WAITS, message).hint(format!(
-        "ask {id} for the digits in that key's error, and run: certus approve --restored {id} --grant admin --key DIGITS. If it is a stranger's: certus cert revoke {serial}"
+        "ask {id} for the key digits in the error that they get, and run: certus approve --restored {id} \
+         --grant admin --key DIGITS. If the key belongs to somebody else: certus cert revoke {serial}"
     )))
 }
 
@@ -260,7 +262,7 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnos
         let alerts = alerts.chain(held.iter().map(|why| format!("\nheld      {}", why.message)));
         format!(
             "{}{}\n{}",
-            table(&["ID", "GRANT", "EXPIRES", "STATE"], rows),
+            table(&["ID", "PERMISSION", "EXPIRES", "STATE"], rows),
             alerts.collect::<String>(),
             count(found.len() as u64, "operator")
         )

@@ -78,9 +78,11 @@ pub(super) fn settings_text(settings: &v1::Settings) -> [(&'static str, String);
     [
         (
             "lifetimes",
-            format!("{leaf} for nodes and services, {operator} for operators, {issuer} for issuers"),
+            format!(
+                "{leaf} for nodes and applications, {operator} for operators, {issuer} for intermediate CAs"
+            ),
         ),
-        ("key type", format!("{} for issuers and managers", settings.key_type)),
+        ("key type", format!("{} for intermediate CAs and managers", settings.key_type)),
         ("subject", subject),
     ]
 }
@@ -108,7 +110,7 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
     let after = |is_changed: bool, why: Diagnostic| match is_changed {
         true => why.after(
             "some of the settings are changed",
-            "repeat the command; `certus cluster set` shows what holds",
+            "repeat the command; `certus cluster set` shows the current settings",
         ),
         false => why,
     };
@@ -134,9 +136,10 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             .map_err(|why| after(is_changed, why))?;
     }
     if may_make_issuers && status.rotation.as_ref().is_some_and(|rotation| rotation.is_held) {
-        context
-            .terminal
-            .note(&format!("new issuers wait for the new root, which {}", crate::events::lists::HELD));
+        context.terminal.note(&format!(
+            "new intermediate CAs wait for the new root, which {}",
+            crate::events::lists::HELD
+        ));
     } else if may_make_issuers {
         crate::events::lists::wait_for_issuers(context, &managers, &status.issuers).await;
     }
@@ -159,8 +162,10 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
     };
     context.terminal.report(&report, || {
         let forget = match forget_after_secs {
-            Some(after) => format!("{} after its certificate expired", Lifetime::from_secs(after)),
-            None => "never: certus node remove --expired TIME".to_owned(),
+            Some(after) => {
+                format!("a worker is deleted {} after its certificate expired", Lifetime::from_secs(after))
+            }
+            None => "never; to remove expired workers: certus node remove --expired TIME".to_owned(),
         };
         let recover = match recover_within_secs {
             0 => "a worker whose certificate expired needs `certus approve`".to_owned(),
@@ -170,7 +175,7 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         };
         let url = match &report.url {
             Some(url) => format!("{url}, which new certificates contain"),
-            None => "none: certificates do not say where their revocation list is".to_owned(),
+            None => "none: certificates contain no CRL URL".to_owned(),
         };
         let lines = settings.iter().flat_map(settings_text).chain([
             ("recover", recover),
@@ -188,7 +193,9 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             .webhook_secret
             .iter()
             .map(|secret| ("secret", format!("{secret}   signs the messages; shown once")));
-        let lines = lines.chain(secret);
+        let is_set = is_changed || sets_policy || set.notify_file.is_some() || set.no_notify;
+        let verdict = is_set.then(|| ("saved", "the cluster now has these settings".to_owned()));
+        let lines = verdict.into_iter().chain(lines).chain(secret);
         lines.map(|(label, value)| format!("{label:<9} {value}")).collect::<Vec<_>>().join("\n")
     });
     let fault = notified.fault.and_then(certus_wire::status::explanation_from_wire);
@@ -196,19 +203,19 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         Some(why) => context
             .terminal
             .warning(&why.clone().fact("state", "the webhook is set, but its test message failed")),
-        None if set.notify_file.is_some() => context.terminal.info("the webhook took a test message"),
+        None if set.notify_file.is_some() => context.terminal.info("the webhook accepted a test message"),
         None => {}
     }
     if set.key_type.is_some() && status.root_state.is_some_and(|root| root.offline) {
         context.terminal.note(
-            "the root's key is offline: issuers get this key type after `certus cluster root bring-online`",
+            "the root's key is offline: intermediate CAs get this key type after `certus cluster root bring-online`",
         );
     }
     if is_changed {
         let renew = context.next_command("cert rotate --all");
-        context
-            .terminal
-            .info(&format!("certificates follow at their next renewal; to renew the nodes now: {renew}"));
+        context.terminal.info(&format!(
+            "certificates get the new settings at their next renewal; to renew the nodes now: {renew}"
+        ));
     }
     if let Some((_, why)) = bare_ids {
         context.terminal.warning(&why);

@@ -116,7 +116,9 @@ fn preview_text(preview: &RecoveryPreview) -> String {
         lines.push(format!("lost      {} ({address})", preview.name(*member)));
     }
     lines.push(
-        "          and what only they had stored: certificates, tokens, revocations, blocks".to_owned(),
+        "          and everything that only these managers had stored: certificates, tokens, revocations, \
+         blocks"
+            .to_owned(),
     );
     lines.push(
         "warning   never start a lost manager again: there would be two clusters with one name.".to_owned(),

@@ -172,15 +172,17 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
 fn note_tokens(context: &Context, restored: &Restored) {
     if let Some(why) = &restored.issuer_token_fault {
         context.terminal.note(&format!(
-            "issuers of the backup retire, because {}. Their lists cannot grow until their keys are back, and new issuers \
-             need the root: add --root-key FILE|URI if it is offline",
+            "intermediate CAs of the backup are retired, because {}. Their CRLs cannot be updated until \
+             their keys are back. New intermediates need the root's key: add --root-key FILE|URI if it is \
+             offline",
             why.message
         ));
     }
     if let Some(why) = &restored.root_token_fault {
         context.terminal.note(&format!(
-            "the root's token does not sign here: {}. There is no new issuer, and the root's list lacks distrusted ones, \
-             until: certus cluster root bring-online URI --data-dir DIR",
+            "the root's HSM cannot sign here: {}. So Certus can neither create intermediate CAs nor add \
+             distrusted ones to the root's CRL, until you run: certus cluster root bring-online URI \
+             --data-dir DIR",
             why.message
         ));
     }
@@ -225,7 +227,7 @@ fn steps(report: &Report, restored: &Restored, distrusted: &[NodeId]) -> Vec<Str
     let why = match report.own_certificate {
         _ if report.root_replaced == Some(RootReplaced::NodesRefuse) => Some("for your own identity"),
         Some(true) if restored.operator.as_ref().is_some_and(|own| own.grant < Grant::Admin) => {
-            Some("you are no admin in the backup")
+            Some("you are not an admin in the backup")
         }
         Some(true) => None,
         Some(false) => Some("your certificate is newer than the backup"),
@@ -241,18 +243,27 @@ fn steps(report: &Report, restored: &Restored, distrusted: &[NodeId]) -> Vec<Str
     );
     if report.root_replaced == Some(RootReplaced::NodesRefuse) {
         steps.push(format!(
-            "{}   before any node joins, if the root's key was stolen",
+            "{}   before any node joins, if the root's key was compromised",
             replace_root(restored)
         ));
-        steps.push("certus token create --id ID --replace   for each node that stays away. It reaches only those that have joined again".to_owned());
+        steps.push(
+            "certus token create --id ID --replace   for each node that does not reconnect. Such a \
+            node reaches only the nodes that have joined again"
+                .to_owned(),
+        );
     }
     for id in distrusted {
         steps.push(format!(
-            "certus manager remove {id} --compromised   if it was stolen: ends what its thief may have made"
+            "certus manager remove {id} --compromised   if it was compromised: revokes what the attacker \
+             may have created"
         ));
     }
     if report.root_replaced.is_some() && !report.has_rotation_ended {
-        steps.push("certus cluster bundle --output ca.crt --force   for other programs: with only the later root they refuse the cluster".to_owned());
+        steps.push(
+            "certus cluster bundle --output ca.crt --force   for applications: they refuse the \
+            cluster if they trust only the later root"
+                .to_owned(),
+        );
     }
     steps
 }
@@ -267,12 +278,12 @@ fn replace_root(restored: &Restored) -> &'static str {
 fn contents(file: &str, backup: &backup::Backup) -> String {
     let rows = backup.tables.iter().map(|(name, rows)| vec![name.clone(), thousands(*rows)]);
     format!(
-        "{}{}\nchecked   {file}   {} bytes, {}, {} of the manager: complete and unchanged\nsha256    {}\n\n{}",
-        what(backup),
-        lacks(backup),
+        "checked   {file}   {} bytes, {}, {} of the manager: complete and unchanged\n{}{}\nsha256    {}\n\n{}",
         thousands(backup.bytes),
         count(backup.rows, "row"),
         count(backup.secrets as u64, "file"),
+        what(backup),
+        lacks(backup),
         backup.sha256,
         table(&["TABLE", "ROWS"], rows),
     )
@@ -281,7 +292,7 @@ fn contents(file: &str, backup: &backup::Backup) -> String {
 fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
     let mut lines = vec![
         match report.dry_run {
-            true => "dry run   nothing was changed".to_owned(),
+            true => "dry run   nothing was changed; a restore would have this result".to_owned(),
             false => {
                 format!("restored  {}   {} in {took}", report.data_dir, count(restored.backup.rows, "row"))
             }
@@ -289,11 +300,14 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
         what(&restored.backup) + &if report.dry_run { lacks(&restored.backup) } else { String::new() },
         format!("now       generation {}, revision {}", report.generation, report.revision),
         format!("manager   {}", report.manager),
-        format!("tokens    {} invalidated: they admit nobody new", thousands(report.tokens_voided)),
+        format!(
+            "tokens    {} invalidated: no new node or ACME client can use them",
+            thousands(report.tokens_voided)
+        ),
     ];
     if report.new_issuer {
         lines.push(
-            "issuer    replaced, because that of the backup was unusable, or would have expired soon"
+            "replaced  the intermediate CA of the backup, because it was unusable or would have expired soon"
                 .to_owned(),
         );
     }
@@ -326,13 +340,14 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
     }
     if !report.retiring.is_empty() {
         lines.push(format!(
-            "trusted   the issuers of {}. If one was stolen or distrusted after the backup, restore with --distrust ID",
+            "trusted   the intermediate CAs of {}. If such a manager was compromised or distrusted after \
+             the backup, restore with --distrust ID",
             report.retiring.join(", ")
         ));
     }
     let waiting = &restored.waiting;
     let suspended = [
-        (waiting.admission_rules.len(), "admission rule"),
+        (waiting.admission_rules.len(), "join rule"),
         (waiting.workload_rules.len(), "workload rule"),
         (waiting.accounts.len(), "ACME account"),
     ];
@@ -348,22 +363,32 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
         ));
     }
     if restored.had_journal {
-        let who = if report.own_certificate.is_some() { "the others" } else { "those" };
+        let who = if report.own_certificate.is_some() { "the other operators" } else { "the operators" };
         lines.push(format!(
-            "operators {who} of the backup only read until the approval: they may have been removed since"
+            "read-only {who} in the backup can only read until the approval: they may have been removed since"
         ));
     } else {
         lines.push(
-            "older     nodes kept only revocations when this backup was made. Repeat the later blocks, and what you took from \
-             rules, workloads, grants, tokens and accounts. If you replaced the root, the former one is trusted again: replace it again"
+            "older     nodes kept only revocations when this backup was made. Repeat all later blocks, and \
+             all later removals or restrictions of rules, workloads, permissions, tokens and accounts. If \
+             you replaced the root, the previous one is trusted again: replace it again"
                 .to_owned(),
         );
     }
     if !waiting.accounts.is_empty() {
-        lines.push("ACME      a client that registered after the backup needs a new token: certus token create --service".to_owned());
+        lines.push(
+            "ACME      a client that registered after the backup needs new EAB credentials: certus \
+            token create --service"
+                .to_owned(),
+        );
     }
     if restored.has_other_programs {
-        lines.push("programs  certificates by ACME or by hand from after the backup are not on record, and stay valid unless their issuer is newer too: certus cert revoke FILE ends one".to_owned());
+        lines.push(
+            "missing   ACME and manually issued certificates from after the backup are not in the \
+            database. They stay valid, unless their intermediate CA is also newer than the backup. To \
+            revoke one: certus cert revoke FILE"
+                .to_owned(),
+        );
     }
     let affected: Vec<EffectReport> = report
         .effects
@@ -377,15 +402,16 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
 fn replaced_root_text(replaced: RootReplaced, has_rotation_ended: bool) -> &'static str {
     match replaced {
         RootReplaced::NodesFollow if has_rotation_ended => {
-            "the backup has a rotation that has ended since. If the status still shows it after the approval, end it as before: \
-             `certus cluster root rotate --finish`, or `--undo`"
+            "the backup was made during a root rotation that has ended since. If the status still shows it \
+             after the approval, end it as before: `certus cluster root rotate --finish`, or `--undo`"
         }
         RootReplaced::NodesFollow => {
-            "older than the last rotation: nodes trust it again when they reach this manager. To replace it again, \
-             run `certus cluster root rotate`"
+            "the backup's root is from before the last rotation: nodes trust it again when they reach this \
+             manager. To replace it again, run `certus cluster root rotate`"
         }
         RootReplaced::NodesRefuse => {
-            "older than the cluster's last one, and nodes refuse it. Replace it again, with --compromised if it was stolen, and let each node that stays away join again"
+            "the backup's root was replaced later, so nodes refuse it. Replace it again, with --compromised \
+             if it was compromised. Each node that does not reconnect must then join again"
         }
     }
 }

@@ -160,7 +160,7 @@ fn with_key_outcome(file: &Path, why: Diagnostic) -> Diagnostic {
 fn offline_text(report: &Report) -> String {
     let nowhere_else = if report.key_left_at.is_empty() { ", and no manager has it" } else { "" };
     let advice = if KeyUri::is_one(report.file.as_bytes()) {
-        "store the token and its PIN separately"
+        "store the PKCS#11 token and its PIN separately"
     } else {
         "store the file and its passphrase separately"
     };
@@ -175,8 +175,8 @@ fn offline_text(report: &Report) -> String {
     for manager in &report.key_left_at {
         let id = format::short_node(manager);
         lines.push(format!(
-            "not yet   {id} has not confirmed that it deleted its copy of the data key; it does so when it is back. \
-             To check, run `certus cluster status`"
+            "not yet   {id} has not confirmed that it deleted the key that decrypts the root's key; it does \
+             so when it reconnects. To check, run `certus cluster status`"
         ));
     }
     lines.join("\n")
@@ -188,7 +188,8 @@ async fn bring_online(context: &Context, bring: BringOnline) -> Result<Exit, Dia
         let answer: RootState = manager.post("/root/bring-online", uri.to_string()).await?;
         report(context, uri.location().to_string().as_ref(), answer, |report| {
             format!(
-                "online    root {}   this manager signs with {} for all\nissuing   possible until {}, and longer while the root is online",
+                "online    root {}   this manager signs with {} for all managers\nissuing   possible until \
+                 {}, and longer while the root is online",
                 short(&report.root_key_hash),
                 report.file,
                 report.issuing_until
@@ -267,7 +268,7 @@ fn refuse_former_key(
     if !file.exists() || verify_key_file(file, passphrase, root).is_ok() {
         return Ok(());
     }
-    let message = format!("{} may have the only key of the former root {}", file.display(), short(former));
+    let message = format!("{} may have the only key of the previous root {}", file.display(), short(former));
     Err(Diagnostic::new(error_code::ALREADY_EXISTS, message)
         .fact(
             "needed",

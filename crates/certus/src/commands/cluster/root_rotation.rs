@@ -118,8 +118,14 @@ async fn require_root_in_files(
     if !is_given_by_uri && managers.status().await?.root_state.is_none_or(|root| root.key_uri.is_empty()) {
         return Ok(());
     }
-    Err(Diagnostic::new(error_code::USAGE, "the root's key is in a PKCS#11 token: say where that of the new root goes")
-        .hint("add --new-root-key URI --data-dir DIR, on the machine of a manager with a token that you trust; or --new-root-key file"))
+    Err(Diagnostic::new(
+        error_code::USAGE,
+        "the root's key is in a PKCS#11 token: say where the new root's key goes",
+    )
+    .hint(
+        "add --new-root-key URI --data-dir DIR, on the machine of a manager with an HSM that you \
+            trust; or --new-root-key file",
+    ))
 }
 
 /// Runs `certus cluster root distrust-adopted`.
@@ -197,7 +203,15 @@ fn step_name(step: Step) -> &'static str {
 
 fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementReply) -> String {
     let now = format::now();
-    let mut lines = Vec::new();
+    let verdict = match step {
+        Step::Finish if reply.waits_for > 0 || reply.is_held => "requested the end of the root rotation",
+        Step::Finish => "finished  the root rotation",
+        Step::Undo => "undid     the root rotation",
+        Step::Compromised => "replaced  the compromised root",
+        Step::DistrustAdopted => "distrusted the imported CA",
+        _ => "started   a root rotation",
+    };
+    let mut lines = vec![verdict.to_owned()];
     let mut line = |label: &str, value: String| lines.push(format!("{label:<9} {value}"));
     if let Ok(root) = Certificate::from_der(&reply.root) {
         let key = root.key_hash().short();
@@ -205,7 +219,7 @@ fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementRe
         let signs = match step {
             Step::DistrustAdopted => "still signs",
             _ if reply.is_held => lists::HELD,
-            _ if is_awaited(reply) => "waits for the company",
+            _ if is_awaited(reply) => "waits for the signature of the external CA",
             _ => "signs from now on",
         };
         line("root", format!("{key}   {}, until {}; it {signs}", root.subject, end.date()));
@@ -217,18 +231,18 @@ fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementRe
     if let Some(former) = former.as_ref().filter(|_| step == Step::Begin) {
         let end = format::at(reply.finish_at);
         let key = former.key_hash().short();
-        let and = if is_awaited(reply) { ", and until the company has signed the new root" } else { "" };
-        line("former", format!("{key}   trusted until {} ({}){and}", end.date(), end.relative_to(now)));
+        let and = if is_awaited(reply) { ", and until the external CA has signed the new root" } else { "" };
+        line("previous", format!("{key}   trusted until {} ({}){and}", end.date(), end.relative_to(now)));
     }
     if reply.waits_for > 0 {
         let certs =
             if reply.is_held { "all chains".to_owned() } else { count(reply.waits_for, "certificate") };
-        line("waiting", format!("not finished yet: the former root stays trusted for {certs}"));
+        line("waiting", format!("not finished yet: the previous root stays trusted for {certs}"));
     }
     lines.push(enforced(enforcement, now));
     let mut line = |label: &str, value: String| lines.push(format!("{label:<9} {value}"));
     if reply.tokens > 0 {
-        line("voided", format!("{}: create new ones", count(reply.tokens, "token")));
+        line("invalidated", format!("{}: create new ones", count(reply.tokens, "token")));
     }
     let labels = std::iter::once("note").chain(std::iter::repeat(""));
     labels.zip(notes(step, reply)).for_each(|(label, step)| line(label, step));
@@ -244,36 +258,38 @@ fn notes(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
     let mut notes: Vec<String> = Vec::new();
     let mut add = |text: &str| notes.push(text.to_owned());
     if reply.is_held {
-        add(
-            "first see which workers the new root waits for, and mend their entries: certus cluster status. Until then, renewals stay below the former root",
-        );
+        add("first see which workers the new root waits for, and fix their `certificates` entries: certus \
+             cluster status. Until then, renewals stay below the previous root");
     }
     match step {
         Step::Finish if reply.is_held => {
-            add("after that it finishes by itself, once no certificate needs the former root")
+            add("after that the rotation finishes by itself, once no certificate needs the previous root")
         }
         Step::Begin => {
             if is_awaited(reply) {
                 add(
-                    "renew nothing for the new root before `root complete`: until then, renewals stay below the former one",
+                    "renew nothing for the new root before `root complete`: until then, renewals stay below \
+                     the previous root",
                 );
             }
             for root in &reply.unreachable_roots {
                 add(&format!(
-                    "programs and sleeping nodes that have only `{root}` refuse the cluster from now on: give \
+                    "applications and offline nodes that trust only `{root}` refuse the cluster from now on: give \
                      them the new root, or --undo"
                 ));
             }
         }
         Step::Finish if reply.waits_for > 0 => {
+            add("the rotation finishes by itself once those certificates are replaced or have expired; \
+                 `certus cluster status` lists them, and the `certificates` entries that you must fix");
             add(
-                "it finishes by itself once they are replaced or have expired; certus cluster status names them, and the entries that you must mend",
+                "to finish now and invalidate those certificates: certus cluster root rotate --finish --force",
             );
-            add("to finish now and break them: certus cluster root rotate --finish --force");
         }
-        Step::Compromised if reply.key_uri.is_empty() && !reply.former_key_uri.is_empty() => add(
-            "the new root's key is in the managers' files; move to a token again: certus cluster root rotate --new-root-key URI",
-        ),
+        Step::Compromised if reply.key_uri.is_empty() && !reply.former_key_uri.is_empty() => {
+            add("the new root's key is in the managers' files; to move to an HSM again: certus cluster root \
+             rotate --new-root-key URI")
+        }
         _ => {}
     }
     notes

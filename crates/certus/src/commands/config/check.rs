@@ -226,7 +226,7 @@ impl Report {
         for Listener { name, transport, address, forward, allow, admits, tls, .. } in &self.listeners {
             let to = forward.as_ref().map(|forward| format!(" to {forward}")).unwrap_or_default();
             lines.push(format!("  listener  {name}   {address} ({transport}, {tls}){to}, for {allow}"));
-            lines.extend(admits.iter().map(|callers| format!("              admits {callers}")));
+            lines.extend(admits.iter().map(|callers| format!("              allows {callers}")));
         }
         for Peer { name, id, transport, address, listen, tls, .. } in &self.peers {
             let from = listen.as_ref().map(|listen| format!("{listen} to ")).unwrap_or_default();
@@ -234,7 +234,7 @@ impl Report {
         }
         if let Some(Publish { crl, then }) = &self.publish {
             let then = then.as_ref().map(|then| format!(", then runs: {then}")).unwrap_or_default();
-            lines.push(format!("  publish   revocation lists in {crl}{then}"));
+            lines.push(format!("  publish   CRLs in {crl}{then}"));
         }
         for Workload { id, socket } in &self.workloads {
             lines.push(format!("  workload  {id}   at {socket}"));

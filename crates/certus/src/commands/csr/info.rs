@@ -61,7 +61,7 @@ pub(crate) fn report_text(request: &RequestDetails) -> String {
     let mut lines = vec![format!("request for {subject}")];
     let mut line = |label: &str, value: String| lines.push(format!("  {label:<11}  {value}"));
     if !request.names.is_empty() {
-        line("names", request.names.join(", "));
+        line("SANs", request.names.join(", "));
     }
     if !request.other_names.is_empty() {
         line("not issued", request.other_names.join(", "));

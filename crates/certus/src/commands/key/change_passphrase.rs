@@ -62,7 +62,7 @@ pub(crate) async fn run(context: &Context, change: ChangePassphrase) -> Result<E
             Ok(meta) if meta.is_symlink() => format!(" (a link to {})", replaced.target.display()),
             _ => String::new(),
         };
-        format!("kept  {}{link}  {number}{now}", report.file)
+        format!("changed  {}{link}  {number}{now}", report.file)
     });
     Ok(Exit::Done)
 }

@@ -24,10 +24,13 @@ pub(crate) async fn run(context: &Context, args: AllowReads) -> Result<Exit, Dia
     let manager = short_node(&report.manager);
     context.terminal.report(&report, || match &report.until {
         Some(until) => format!(
-            "allowed   {id} reads the records of {manager}, unless a manager within its reach knows of her removal\n\
-             until     {until}, or until {manager} reaches a leader or restarts"
+            "allowed   {id} can read the database of {manager} without a quorum, unless a reachable manager \
+             knows that this operator was removed\nuntil     {until}, or until {manager} reaches a leader \
+             or restarts"
         ),
-        None => format!("ended     {id} reads the records of {manager} only while it has a majority"),
+        None => {
+            format!("ended     {id} can read the database of {manager} only while that manager has a quorum")
+        }
     });
     Ok(Exit::Done)
 }

@@ -100,7 +100,10 @@ pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagn
             !root.offline && root.keys.iter().all(|keys| keys.node == reply.node || !keys.has_root_token)
         })
     {
-        context.terminal.note("no remaining manager reports the root's token: certus cluster root bring-online URI --data-dir DIR");
+        context.terminal.note(
+            "no remaining manager has access to the root's HSM: certus cluster root \
+            bring-online URI --data-dir DIR",
+        );
     }
     // Save a remaining manager for the next command: the removed one may not know of its removal yet.
     managers.remember(context.home()?).await;
@@ -141,9 +144,10 @@ fn confirm(terminal: Terminal, remove: &Remove) -> Result<(), Diagnostic> {
 /// Formats the report of a manager that is on no record. Nothing says which issuers were its own.
 fn unrecorded_text(reply: &v1::RemoveManagerReply) -> String {
     format!(
-        "reported  {}   revision {}: it is on no record\n\
-         issuers   those of all managers on no record are distrusted, as soon as a worker has reported them\n\
-         nodes     those with an unrecorded certificate from these need a new token: certus approve --restored --dry-run lists them",
+        "reported  {}   revision {}: this manager is not in the database\nCAs       the intermediate CAs of \
+         all managers that are not in the database are distrusted, as soon as a worker reports \
+         them\nnodes     a node with an unrecorded certificate from these CAs needs a new join token: \
+         certus approve --restored --dry-run lists them",
         format::short_node(&reply.node),
         reply.epoch.unwrap_or_default().revision
     )
@@ -161,7 +165,7 @@ fn removal_text(reply: &v1::RemoveManagerReply) -> String {
     };
     match reply.removed_at.map(format::at) {
         Some(since) => format!(
-            "distrust  {manager}   revision {revision}: its issuers are rejected everywhere\n\
+            "distrusted {manager}   revision {revision}: its intermediate CAs are rejected everywhere\n\
              removed   {since}, earlier\nissued    {renewed}"
         ),
         None => format!("removed   {manager}   revision {revision}\nissued    {renewed}"),
@@ -172,7 +176,8 @@ fn removal_text(reply: &v1::RemoveManagerReply) -> String {
 fn planned_text(reply: &v1::RemoveManagerReply, is_root_in_token: bool) -> String {
     let root = match reply.could_open_root {
         _ if is_root_in_token => {
-            "the root's key is in a PKCS#11 token: if that manager had access to it, end that, and change the PIN"
+            "the root's key is in a PKCS#11 token: if that manager had access to the token, remove that \
+             access, and change the PIN"
         }
         false => "it could not decrypt the root's key, which is offline",
         true => {
@@ -180,7 +185,8 @@ fn planned_text(reply: &v1::RemoveManagerReply, is_root_in_token: bool) -> Strin
              replace the root: certus cluster root rotate --compromised --yes"
         }
     };
-    let backups = "its backups become useless once its issuers have retired: make one on another manager";
+    let backups =
+        "its backups become useless once its intermediate CAs have retired: make one on another manager";
     format!("{}\nroot      {root}\nbackups   {backups}", removal_text(reply))
 }
 

@@ -115,7 +115,7 @@ impl Event {
             format!("{at}  {event}  {name}{way}  {who}{often}").trim_end().to_owned(),
             format!("  {code}  {message}"),
         ];
-        let compared = [("expected", &self.expected), ("came", &self.came)];
+        let compared = [("expected", &self.expected), ("actual", &self.came)];
         let compared = compared.into_iter().filter(|(_, value)| !value.is_empty());
         lines.extend(compared.map(|(label, value)| format!("      {label:<10}  {value}")));
         lines

@@ -149,7 +149,7 @@ impl Permissive {
         let is_over = until.parse().is_ok_and(|until: UnixTime| until <= format::now());
         lines.push(match &self.quiet {
             _ if is_over => {
-                "  this time is over: new plaintext clients are refused, as with `mtls: true`".to_owned()
+                "  that time has passed: new plaintext clients are refused, as with `mtls: true`".to_owned()
             }
             Some(quiet) if self.ready => {
                 format!("  {since} ({quiet}): `mtls: true` is safe for all clients that connect at least that often")
@@ -194,7 +194,7 @@ pub(crate) async fn shadow(context: &Context, shadow: Shadow) -> Result<Exit, Di
             .map(|one| {
                 let Connection { name, side, since, .. } = &one.connection;
                 format!(
-                    "refused  {} ({side} by {name}, since {since}): {} {}",
+                    "would refuse  {} ({side} by {name}, since {since}): {} {}",
                     one.connection.peer(),
                     one.why.code,
                     one.why.message
@@ -202,10 +202,13 @@ pub(crate) async fn shadow(context: &Context, shadow: Shadow) -> Result<Exit, Di
             })
             .collect();
         let live = count(report.live, "live connection");
-        lines.push(match report.refused.len() {
-            0 => format!("none of {live} would be refused"),
-            refused => format!("{refused} of {live} would be refused"),
-        });
+        lines.insert(
+            0,
+            match report.refused.len() {
+                0 => format!("none of {live} would be refused"),
+                refused => format!("{refused} of {live} would be refused"),
+            },
+        );
         lines.join("\n")
     });
     Ok(if report.refused.is_empty() { Exit::Done } else { Exit::Problems })

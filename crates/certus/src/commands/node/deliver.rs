@@ -71,7 +71,7 @@ impl Report {
         let row = |entry: &Entry| {
             let state = match entry.state {
                 State::Current => "current",
-                State::Waiting => "waits for the program",
+                State::Waiting => "waits for the application",
                 State::Unstaged => "waits for the worker",
                 _ => "failed",
             };
@@ -79,6 +79,8 @@ impl Report {
             let then = if entry.reloaded { "succeeded" } else { "-" };
             [&entry.name, state, files, then].map(str::to_owned).to_vec()
         };
-        table(&["ENTRY", "STATE", "FILES", "THEN"], self.entries.iter().map(row))
+        let current = self.entries.iter().filter(|entry| entry.state == State::Current).count();
+        let table = table(&["ENTRY", "STATE", "FILES", "THEN"], self.entries.iter().map(row));
+        format!("up to date: {current} of {}\n{table}", self.entries.len())
     }
 }

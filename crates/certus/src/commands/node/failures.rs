@@ -58,7 +58,7 @@ pub(crate) async fn run(context: &Context, name: &str) -> Result<Exit, Diagnosti
         let left =
             report.left_at.map(|left| format!("; it left {}", format::at(left).relative_to(format::now())));
         lines.push(format!(
-            "{}, says {id}; the last of each kind, newest first{}",
+            "{}, reported by {id}; the last of each kind, newest first{}",
             count(data.total, "failure"),
             left.unwrap_or_default()
         ));

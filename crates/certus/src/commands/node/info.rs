@@ -160,11 +160,11 @@ fn report_text(node: &v1::NodeRecord, detail: &v1::NodeDetail, now: UnixTime) ->
             format!("used from {from}, since {since}: its data directory or its machine was copied"),
         );
     }
-    line("grant", node.grant.clone());
+    line("permission", node.grant.clone());
     if !node.sans.is_empty() {
-        line("names", node.sans.join(", "));
+        line("SANs", node.sans.join(", "));
     }
-    let with = token_of(detail).map_or_else(String::new, |token| format!(", with token {token}"));
+    let with = token_of(detail).map_or_else(String::new, |token| format!(", with join token {token}"));
     let with =
         detail.admission.as_ref().map_or(with, |admission| format!(", by {}", admission_text(admission)));
     line("joined", format!("{}{with}", format::at(node.admitted_at)));

@@ -41,7 +41,8 @@ pub(crate) struct NodeData {
     version: Option<String>,
 }
 
-const HEADINGS: &[&str] = &["NODE", "ROLE", "GRANT", "ADMITTED", "EXPIRES", "CONNECTED", "STATE", "VERSION"];
+const HEADINGS: &[&str] =
+    &["NODE", "ROLE", "PERMISSION", "JOINED", "EXPIRES", "CONNECTED", "STATE", "VERSION"];
 
 pub(crate) async fn run(context: &Context, list: ListNodes) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;

@@ -127,7 +127,8 @@ async fn deleted_node(
                 .hint("use ROLE/ID"))
         }
         (None, Some(node)) => Err(unknown.hint(format!(
-            "certus node list; to keep out an id that is not on record: certus block add worker/{0} for a machine, or client/{0} for a job or a person",
+            "certus node list; to block an id that is not in the database: certus block add worker/{0} for \
+             a machine, or client/{0} for a job or a person",
             node.id
         ))),
         (None, _) => Err(unknown),
@@ -211,21 +212,22 @@ fn report_text(identity: &str, is_by_rule: bool, certs: u64, revision: u64) -> S
     let live = match certs {
         0 => String::new(),
         _ => format!(
-            "nodes     reject it when they receive this, and cut its connections unless `on_revocation` keeps them\n\
-             {node}{:<pad$}stops when it receives this\n",
+            "nodes     reject it once they receive the revocation, and terminate its connections unless \
+             `on_revocation` keeps them\n{node}{:<pad$}stops once it receives the revocation\n",
             ""
         ),
     };
     let certs = count(certs, "certificate");
     let back = identity.parse::<SpiffeId>().map(|node| match is_by_rule {
         true => format!(
-            "certus block remove {}/{}; it then joins with a fresh JWT if a rule admits it, and so can a thief",
+            "certus block remove {}/{}; the node can then join with a fresh JWT that matches a join rule, \
+             and so can an attacker with such a JWT",
             node.role, node.id
         ),
         false => certus_client::readmission::readmission_hint(&node),
     });
     format!(
-        "removed   {node}   {certs} revoked   revision {revision}\n{live}back      {}",
+        "removed   {node}   {certs} revoked   revision {revision}\n{live}to rejoin {}",
         back.unwrap_or_default()
     )
 }

@@ -41,7 +41,10 @@ pub(crate) async fn run(context: &Context, unlock: Unlock) -> Result<Exit, Diagn
     context.terminal.report(&report, || match (was_locked, ready) {
         (true, true) => format!("unlocked  the manager in {} is ready", report.data_dir),
         (true, false) => {
-            format!("unlocked  the manager in {} is ready when most managers are online", report.data_dir)
+            format!(
+                "unlocked  the manager in {} will be ready once the cluster has a quorum",
+                report.data_dir
+            )
         }
         (false, _) => format!("unlocked  the manager in {} was not locked", report.data_dir),
     });

@@ -32,16 +32,19 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         TokenRole::Worker => "worker",
         // A manager has every permission, so its token is for one id.
         TokenRole::Manager if create.id.is_none() => {
-            return Err(Diagnostic::new(error_code::USAGE, "a token for a manager needs the manager's id")
-                .compared("--id ID", "none")
-                .hint("run `certus token create --role manager --id m2`"));
+            return Err(Diagnostic::new(
+                error_code::USAGE,
+                "a join token for a manager needs the manager's id",
+            )
+            .compared("--id ID", "none")
+            .hint("run `certus token create --role manager --id m2`"));
         }
         TokenRole::Manager => "manager",
         TokenRole::Client => "client",
     };
     let grant = create.grant.map_or(Grant::Read, |grant| grant.grant());
     if create.role != TokenRole::Client && grant != Grant::Read {
-        let message = format!("--grant is for operators, and this token would admit a {role}");
+        let message = format!("--grant is for operators, and this join token is for a {role}");
         return Err(Diagnostic::new(error_code::USAGE, message).hint("add --role client"));
     }
     if let Some(range) = create.san.iter().find(|name| name.is_range()) {
@@ -102,21 +105,21 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
     }
     if !context.terminal.json() {
         let whom = match (&create.id, uses) {
-            (Some(id), _) => format!("only {id}"),
+            (Some(id), _) => format!("{id} only"),
             (None, 1) => format!("one {role}"),
             (None, uses) => format!("{uses} {role}s"),
         };
         let until = expires.relative_to(format::now());
-        context.terminal.info(&format!("token {id} admits {whom}; it expires {until} ({expires})"));
+        context.terminal.info(&format!("created join token {id} for {whom}; it expires {until} ({expires})"));
         if !reply.kept_sans.is_empty() {
-            context.terminal.info(&format!("the {role} keeps its names: {}", reply.kept_sans.join(", ")));
+            context.terminal.info(&format!("the {role} keeps its SANs: {}", reply.kept_sans.join(", ")));
         }
         if !reply.kept_grant.is_empty() {
-            context.terminal.info(&format!("the {role} keeps its grant: {}", reply.kept_grant));
+            context.terminal.info(&format!("the {role} keeps its permission level: {}", reply.kept_grant));
         }
         if create.subject.is_some() {
             context.terminal.info(&format!(
-                "it has no secret: the subject uses it up when a rule admits it as this {role}"
+                "this token has no secret: it is used up when the subject joins as this {role} by a join rule"
             ));
         }
     }
@@ -128,17 +131,21 @@ fn block_note(create: &Create, name: &str, block: &v1::Block) -> String {
     let is_stolen = block.reason == u32::from(Reason::KeyCompromise.number());
     match (create.subject.is_some(), is_stolen) {
         _ if !create.replace => {
-            format!("{name} is blocked, so this token admits nobody until: certus block remove {name}")
+            format!(
+                "{name} is blocked, so nobody can join with this token until you run: certus block remove {name}"
+            )
         }
-        _ if create.role == TokenRole::Manager => format!("{name} is blocked; its next join ends that"),
-        (true, false) => format!("{name} is blocked; the next join of this subject ends that"),
+        _ if create.role == TokenRole::Manager => {
+            format!("{name} is blocked; its next join removes the block")
+        }
+        (true, false) => format!("{name} is blocked; the next join of this subject removes the block"),
         (true, true) => format!(
-            "{name} is blocked as compromised; the next join of this subject ends that. If the thief can have its JWTs, \
-             revoke this token now"
+            "{name} is blocked as compromised; the next join of this subject removes the block. If the \
+             attacker can get JWTs of this subject, revoke this token now"
         ),
         (false, _) => format!(
-            "{name} is blocked{}; only a join with this token ends that. For a replacement that joins by a rule, \
-             add its --issuer and --subject",
+            "{name} is blocked{}; only a join with this token removes the block. For a replacement that \
+             joins by a rule, add its --issuer and --subject",
             if is_stolen { " as compromised" } else { "" }
         ),
     }

@@ -79,7 +79,7 @@ fn report_text(tokens: &[v1::Token], now: UnixTime) -> String {
             names(token),
         ]
     });
-    let table = table(&["TOKEN", "ROLE", "ID", "EXPIRES", "USED", "STATE", "BY", "TERMS", "NAMES"], rows);
+    let table = table(&["TOKEN", "ROLE", "ID", "EXPIRES", "USED", "STATE", "BY", "SETTINGS", "SANS"], rows);
     format!("{table}\n{}", count(tokens.len() as u64, "token"))
 }
 

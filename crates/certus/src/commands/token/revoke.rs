@@ -15,7 +15,10 @@ pub(crate) async fn run(context: &Context, id: TokenId) -> Result<Exit, Diagnost
     context.managers().await?.revoke_token(id).await?;
     let report = Report { revoked: id.to_string() };
     context.terminal.report(&report, || {
-        format!("revoked   token {id}; nodes that joined with it stay, ACME accounts end")
+        format!(
+            "revoked   token {id}; nodes that joined with it stay in the cluster, and its ACME accounts \
+            are deactivated"
+        )
     });
     Ok(Exit::Done)
 }

@@ -143,14 +143,14 @@ fn print_notes(context: &Context, report: &Report, expires: UnixTime) {
     let id = &report.id;
     if report.directory.is_none() {
         context.terminal.note(
-            "this manager's port for ACME clients is closed. If another program uses the port, stop that program: the \
-             manager then opens it within seconds. `certus doctor` on its machine shows the reason, and \
-             `certus manager start --public-listen IP:PORT` chooses another port",
+            "this manager's port for ACME clients is closed. If another process uses the port, stop that \
+             process: the manager then opens it within seconds. `certus doctor` on its machine shows the \
+             reason, and `certus manager start --public-listen IP:PORT` chooses another port",
         );
     }
     if !report.not_ready.is_empty() {
         context.terminal.note(&format!(
-            "not every manager can issue certificates to services yet: {}",
+            "not every manager can issue certificates to ACME clients yet: {}",
             report.not_ready.join(", ")
         ));
     }
@@ -162,7 +162,10 @@ fn print_notes(context: &Context, report: &Report, expires: UnixTime) {
         false => format!("{expires} ({})", expires.relative_to(format::now())),
     };
     let accounts = count(report.uses.into(), "account");
-    context.terminal.info(&format!("token {id} admits {accounts} until {until}; accounts do not expire"));
+    context.terminal.info(&format!(
+        "created token {id}, with which ACME clients can register {accounts} \
+        until {until}; accounts do not expire"
+    ));
 }
 
 /// Formats the report. `save_roots` is the command that writes the file with the roots.
@@ -172,7 +175,7 @@ fn report_text(report: &Report, settings: &ClientSettings<'_>, save_roots: &str)
         None => format!("token      {}\n", report.id),
     };
     text += &format!(
-        "directory  {}\nnames      {}{}\n\n# The root, for the clients below:\n{save_roots}\n",
+        "directory  {}\nSANs       {}{}\n\n# The root, for the clients below:\n{save_roots}\n",
         settings.directory,
         report.names.join(", "),
         if report.proven { ", without challenges" } else { "" },

@@ -13,8 +13,10 @@ use crate::events::effects;
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
 
-const FINAL_LIST: &str = "some are from a removed manager, whose revocation list cannot grow: programs that read lists accept them until \
-    they expire. This ends its issuers, and much else that --dry-run shows: certus manager remove ID --compromised";
+const FINAL_LIST: &str = "some of these certificates are from a removed manager, whose CRL can no longer be \
+    updated: applications that check CRLs accept them until they expire. This command distrusts that \
+    manager's intermediate CAs (run it with --dry-run first, because it does much more): certus manager \
+    remove ID --compromised";
 
 pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagnostic> {
     let names = |names: &[TokenName]| names.iter().map(TokenName::to_string).collect();
@@ -27,11 +29,19 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
         let or = |text: String, otherwise: &str| if text.is_empty() { otherwise.to_owned() } else { text };
         let removed = match set.remove_san.is_empty() {
             true => "applies   ",
-            false if !token.revokes_removed => "removed   certificates of ACME clients, and workers' own, are not revoked while a manager runs 0.1.0 or is away\napplies   ",
-            false => "removed   certificates with these names are revoked; a worker's own after its renewal, which is due now\napplies   other changes ",
+            false if !token.revokes_removed => {
+                "removed   the SANs, but certificates of ACME clients and of \
+                the workers themselves are not revoked while a manager runs 0.1.0 or is \
+                unreachable\napplies   "
+            }
+            false => {
+                "removed   certificates with these SANs are revoked. A worker's own certificate is \
+                revoked after its renewal, which is due now\napplies   other changes "
+            }
         };
         format!(
-            "token     {id}\nnames     {}\nterms     {}\n{removed}at the next renewal of each holder; to renew now: {}",
+            "changed   token {id}\nSANs      {}\nsettings  {}\n{removed}at the next renewal of each \
+             certificate; to renew now: {}",
             or(token.sans.join(", "), "none"),
             or(certus_client::view::records::token_terms(&token), "those of the cluster"),
             context.next_command(&format!("cert rotate --token {}", set.id)),
@@ -40,7 +50,8 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
     });
     if let Some(revoked) = &token.revoked_programs {
         context.terminal.note(&format!(
-            "revoked {} with a removed name: {}. These programs get no new ones until you remove the name from `certificates`",
+            "revoked {} with a removed SAN: {}. These applications get no new ones until you remove the SAN \
+             from `certificates`",
             count(revoked.count, "certificate"),
             named(&revoked.names)
         ));
@@ -84,7 +95,8 @@ async fn note_absent_workers(
     }
     if let Some(first) = absent.first() {
         context.terminal.note(&format!(
-            "not connected, and valid for a removed name until they renew: {}. To lock one out now: {}",
+            "these workers are offline, and their certificates keep a removed SAN until they renew: {}. To \
+             lock one out now: {}",
             named(&absent),
             context.next_command(&format!("cert revoke {first} --reason superseded"))
         ));

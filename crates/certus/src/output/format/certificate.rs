@@ -104,7 +104,7 @@ pub(crate) fn certificate(cert: &Details, now: UnixTime) -> String {
         }
     };
     list("identity", &cert.identity().map(|identity| identity.to_string()).into_iter().collect::<Vec<_>>());
-    list("names", &names(cert));
+    list("SANs", &names(cert));
     let constraints = &cert.constraints;
     list("permits", &constraints.permitted.iter().map(ToString::to_string).collect::<Vec<_>>());
     list("excludes", &constraints.excluded.iter().map(ToString::to_string).collect::<Vec<_>>());
@@ -132,7 +132,7 @@ pub(crate) fn certificate(cert: &Details, now: UnixTime) -> String {
     let gone = if cert.not_after.is_some_and(|end| end < now) { "  (expired)" } else { "" };
     line("until", format!("{}{gone}", date(cert.not_after)));
     if !cert.crl_urls.is_empty() {
-        line("revocations", cert.crl_urls.join(", "));
+        line("CRL", cert.crl_urls.join(", "));
     }
     if !cert.ocsp_urls.is_empty() {
         line("ocsp", cert.ocsp_urls.join(", "));

@@ -132,10 +132,11 @@ pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
             "restored",
             format!("{}, from a backup of {}", format::at(state.at), format::at(state.data_at)),
         ));
-        lines.push(line(if state.witnesses.is_empty() { "unknown" } else { "known" }, knowledge(state)));
+        let knowledge = knowledge(state);
+        lines.push(if state.witnesses.is_empty() { line("unknown", knowledge) } else { knowledge });
         lines.extend(state.earlier_gap.map(|since| {
             let gap = format!(
-                "the withdrawals from {} until an earlier restore, which was not finished. Repeat those too",
+                "revocations, blocks and removals between {} and an earlier, unfinished restore. Repeat those too",
                 format::at(since)
             );
             line("unknown", gap)
@@ -143,45 +144,53 @@ pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
     }
     let all = &state.first_recovered;
     for (place, one) in all.iter().enumerate() {
-        lines.push(line("withdrawn", format!("{}   {}", format::at(one.at), escape::line(&one.text))));
+        lines.push(line("reapplied", format!("{}   {}", format::at(one.at), escape::line(&one.text))));
         let is_last_of_its_kind = all[place + 1..].iter().all(|later| later.remedy != one.remedy);
         lines.extend(one.remedy.iter().filter(|_| is_last_of_its_kind).map(|remedy| line("  to do", remedy)));
     }
     let more = state.recovered.saturating_sub(all.len() as u64);
-    lines.extend((more > 0).then(|| line("withdrawn", format!("and {more} more: certus cluster audit"))));
+    lines.extend((more > 0).then(|| line("reapplied", format!("and {more} more: certus cluster audit"))));
     for id in state.misused_by.iter().map(|one| format::short_node(one)) {
-        let undone = "the nodes, tokens, rules and certificates that may have needed those rights are revoked or suspended";
+        let undone = "Certus has revoked or suspended the nodes, tokens, rules and certificates that may \
+            have needed those permissions";
         lines.push(line(
             "misused",
             format!(
-                "{id} has made changes since the restore while holding rights that were withdrawn: {undone}"
+                "{id} has made changes since the restore, with permissions that had been removed after the \
+                 backup. {undone}"
             ),
         ));
         lines.push(line(
             "  to do",
-            format!("they are listed as withdrawn or revoked. Other changes stay, also removals: certus cluster audit --node {id}"),
+            format!(
+                "see the lines `reapplied` and `revoked`. All other changes remain, including removals. \
+                Review them: certus cluster audit --node {id}"
+            ),
         ));
     }
     lines
 }
 
 /// Returns the lines on what admits again, and on what remains. The approval revokes a certificate of each of `revoked`.
-pub(super) fn left(state: &v1::RestoreState, revoked: &[String]) -> Vec<String> {
+pub(super) fn left(state: &v1::RestoreState, revoked: &[String], is_done: bool) -> Vec<String> {
+    let resume = if is_done { "resumed" } else { "would resume" };
     let groups = [
-        ("resume", "admission rules: ", &state.admission_rules, ""),
-        ("resume", "workloads: ", &state.workload_rules, ""),
-        ("resume", "ACME accounts: ", &state.accounts, ""),
+        (resume, "join rules: ", &state.admission_rules, ""),
+        (resume, "workloads: ", &state.workload_rules, ""),
+        (resume, "ACME accounts: ", &state.accounts, ""),
         (
             "older",
             "",
             &state.without_journal,
-            ": no journal, because they or their managers were of an older version, or the file is lost. They report only revocations and issuers",
+            ": these workers have no journal, so they report only revocations and intermediate CAs. The \
+             file is lost, or they or their managers ran an older version",
         ),
         (
-            "away",
+            "offline",
             "",
             &state.away,
-            ": they may know of more withdrawals, which come on record when they are back. Then run this again",
+            ": these workers may know of more revocations and blocks, and report them when they reconnect. \
+             Then run this command again",
         ),
     ];
     let groups =
@@ -197,7 +206,7 @@ pub(super) fn left(state: &v1::RestoreState, revoked: &[String]) -> Vec<String> 
     }
     let operators = Some(resumed).filter(|resumed| resumed.count > 0).into_iter().map(|resumed| {
         let all = if resumed.count > resumed.names.len() as u64 { ": certus cluster operators" } else { "" };
-        line("resume", format!("operators: {}{all}", listed_up_to(Some(&resumed), usize::MAX)))
+        line(resume, format!("operators: {}{all}", listed_up_to(Some(&resumed), usize::MAX)))
     });
     let others = groups.map(|(label, before, names, after)| {
         line(label, format!("{before}{}{after}", listed(names.as_ref())))
@@ -210,7 +219,7 @@ pub(super) fn left(state: &v1::RestoreState, revoked: &[String]) -> Vec<String> 
     rejected(state).into_iter().for_each(|why| add("rejected", why));
     state.suspect_managers.iter().for_each(|one| add("misused", suspect_manager(one)));
     state.roots.iter().for_each(|one| add("root", returned_root(one)));
-    state.unlisted.iter().for_each(|one| add("unlisted", unlisted(one)));
-    state.former.iter().for_each(|one| add("former", former(one)));
+    state.unlisted.iter().for_each(|one| add("CRL", unlisted(one)));
+    state.former.iter().for_each(|one| add("manager", former(one)));
     lines
 }

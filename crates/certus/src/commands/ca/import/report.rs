@@ -145,7 +145,7 @@ impl Report {
             count(self.revoked, "revocation"),
             &[
                 (self.revoked - self.new_revoked, "known already"),
-                (self.revoked_unlisted, "on no list of the source"),
+                (self.revoked_unlisted, "on no CRL of the source"),
                 (self.revoked_without_certificate, "only as a serial number"),
             ],
         );
@@ -155,10 +155,10 @@ impl Report {
         let shares_name =
             |one: &OriginData| all.iter().filter(|other| other.subject == one.subject).count() > 1;
         let origins = all.iter().map(|one| one.text(shares_name(one))).collect();
-        let verb = if self.dry_run { "would take" } else { "took" };
+        let verb = if self.dry_run { "would import" } else { "imported" };
         let sections = [
-            ("source", &source),
             (verb, &took),
+            ("source", &source),
             ("history", &origins),
             ("left out", &self.left_out),
             ("note", &self.notes),
@@ -180,8 +180,9 @@ fn notes(tool: Tool, imported: &Imported, now: UnixTime) -> Vec<String> {
     }
     match tool {
         Tool::Vault => notes.push(
-            "Vault does not list the certificates of roles with no_store. An issuer that was revoked only in its own mount \
-             is on no CRL: to see that, the token needs `read` on MOUNT/issuer/+"
+            "Vault does not list the certificates of roles with no_store. An intermediate CA that was \
+             revoked only in its own mount is on no CRL: to detect that, the Vault token needs `read` on \
+             MOUNT/issuer/+"
                 .to_owned(),
         ),
         Tool::Mkcert | Tool::Cfssl | Tool::StepCa | Tool::Files if imported.certificates == 0 => {
@@ -195,7 +196,7 @@ fn notes(tool: Tool, imported: &Imported, now: UnixTime) -> Vec<String> {
             imported.first_without_names.iter().take(SHOWN_MAX).map(|cert| cert.name.as_str()).collect();
         let more = if imported.without_names > names.len() { ", …" } else { "" };
         notes.push(format!(
-            "{} without a DNS name: {}{more}. A listener names such a client with allow: 'cn:{}'",
+            "{} without a DNS name: {}{more}. A listener allows such a client with allow: 'cn:{}'",
             count(imported.without_names as u64, "valid certificate"),
             names.join(", "),
             first.name
@@ -209,7 +210,7 @@ fn notes(tool: Tool, imported: &Imported, now: UnixTime) -> Vec<String> {
             notes.push(format!("{} has expired", certificate.subject));
         } else if *key != KeyState::Absent && !may_sign_lists(certificate) {
             notes.push(format!(
-                "{} may not sign revocation lists, so only a cluster can enforce its revocations",
+                "{} may not sign CRLs, so only a cluster can enforce its revocations",
                 certificate.subject
             ));
         }
@@ -219,8 +220,9 @@ fn notes(tool: Tool, imported: &Imported, now: UnixTime) -> Vec<String> {
         .map_or(0, |(start, end)| end.secs_since(start) / i64::from(Lifetime::from_days(1).secs()));
     if days > i64::from(DEFAULT_LIFETIME.secs() / Lifetime::from_days(1).secs()) {
         notes.push(format!(
-            "a list of the source lasts {days} days, those of `ca crl` {DEFAULT_LIFETIME} unless you add --lifetime. OpenVPN and \
-             nginx refuse everybody after that: run it from cron"
+            "a CRL of the source is valid for {days} days, but `ca crl` signs for {DEFAULT_LIFETIME} unless \
+             you add --lifetime. OpenVPN and nginx refuse every client once the CRL expires, so run `ca \
+             crl` from cron"
         ));
     }
     notes
@@ -234,13 +236,14 @@ fn ambiguities(imported: &Imported) -> Vec<String> {
             imported.first_sharing_serial.iter().take(SHOWN_MAX).map(|cert| cert.name.as_str()).collect();
         let more = if imported.sharing_serial > names.len() { ", …" } else { "" };
         notes.push(format!(
-            "certificates share a serial number, so that a revocation of one ends the others: {}{more}. certus cert renew gives each its own",
+            "certificates share a serial number, so revoking one revokes the others: {}{more}. certus cert \
+             renew gives each its own",
             names.join(", ")
         ));
     }
     if !imported.only_in_copies.is_empty() {
         notes.push(format!(
-            "revoked only in a copy of the database, and kept so: {}",
+            "revoked only in a copy of the database, and imported as revoked: {}",
             imported.only_in_copies.join(", ")
         ));
     }
@@ -258,7 +261,8 @@ fn ambiguities(imported: &Imported) -> Vec<String> {
     }
     if imported.at_several_cas > 0 {
         notes.push(format!(
-            "{} without a file may be of several keys. Each is recorded, and revoked, for all of them",
+            "for {} without a file, several CA keys may be the signer. Each certificate is recorded under \
+             all of these keys, and so is its revocation",
             count(imported.at_several_cas as u64, "certificate")
         ));
     }
@@ -269,7 +273,11 @@ fn ambiguities(imported: &Imported) -> Vec<String> {
         .filter(|ca| ca.key != KeyState::Absent && !ca.is_created)
         .collect();
     if issuers.iter().any(|ca| ca.certificate.subject != issuers[0].certificate.subject) {
-        notes.push("there are several intermediates: choose one for a new certificate with --ca FILE. A renewal stays with its own".to_owned());
+        notes.push(
+            "there are several intermediates: choose one for a new certificate with --ca FILE. A \
+            renewal keeps its intermediate"
+                .to_owned(),
+        );
     }
     notes
 }
@@ -282,7 +290,7 @@ fn next(import: &CaImport, tool: Tool, imported: &Imported) -> Vec<String> {
     let with_keys: Vec<&ImportedCa> =
         imported.authorities.iter().filter(|ca| ca.key != KeyState::Absent).collect();
     let mut steps = vec![
-        "stop issuing and revoking with the old tool; if it goes on, import again".to_owned(),
+        "stop issuing and revoking with the old tool; if the old tool is used again, import again".to_owned(),
         format!("certus cert list --ca {dir} --all   shows the certificates; their keys were not copied"),
     ];
     let is_encrypted = with_keys.iter().any(|ca| ca.key == KeyState::Encrypted);
@@ -290,7 +298,7 @@ fn next(import: &CaImport, tool: Tool, imported: &Imported) -> Vec<String> {
     if with_keys.iter().any(|ca| may_sign_lists(&ca.certificate)) || with_keys.is_empty() && imported.had_key
     {
         steps.push(format!(
-            "certus ca crl --ca {dir}{}   creates lists with all revocations",
+            "certus ca crl --ca {dir}{}   creates CRLs with all revocations",
             option("passphrase-file")
         ));
     } else if with_keys.is_empty() {

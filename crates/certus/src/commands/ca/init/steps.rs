@@ -150,7 +150,7 @@ fn fleet(init: &CaInit, root: &str, made: &[CreatedCertificate]) -> Vec<Step> {
             tls.section()
         );
         steps.push(Step { tls: Some(tls), ..step("configure", text) });
-        steps.push(step("restart", "restart the service on each host".to_owned()));
+        steps.push(step("restart", "restart the application on each host".to_owned()));
         if client.is_some() {
             let tls = Tls::of(&target, "client");
             let [ca, cert, key] = [&tls.ca, &tls.cert, &tls.key].map(|path| in_shell(path.as_ref()));
@@ -230,7 +230,7 @@ pub(super) fn keep_safe(init: &CaInit) -> String {
     match init.preset {
         _ if is_in_token(init) => crate::commands::ca::created::NO_COPY.to_owned(),
         Layout::Private => {
-            format!("keep {key} offline; the intermediate signs certificates and their revocation lists")
+            format!("keep {key} offline; the intermediate signs certificates and their CRLs")
         }
         _ => {
             format!(

@@ -114,9 +114,9 @@ pub(crate) fn file(context: &Context, path: &Path, info: &Info) -> Result<Exit, 
 pub(crate) async fn server(context: &Context, target: &Target, info: &Info) -> Result<Exit, Diagnostic> {
     let served = probe::fetch(target).await?;
     let client_auth = match &served.client_authorities {
-        None => "no certificate".to_owned(),
-        Some(names) if names.is_empty() => "a certificate of any authority".to_owned(),
-        Some(names) => format!("a certificate of {}", names.join(", or of ")),
+        None => "no client certificate".to_owned(),
+        Some(names) if names.is_empty() => "a client certificate from any CA".to_owned(),
+        Some(names) => format!("a client certificate from {}", names.join(", or from ")),
     };
     let address = &target.address;
     let parts = format!(
@@ -286,14 +286,14 @@ fn show(context: &Context, objects: &[Object], info: &Info, server: Option<(Stri
 }
 
 fn crl_text(list: &Crl, now: UnixTime) -> String {
-    let mut lines = vec![format!("revocation list of {}", list.issuer)];
+    let mut lines = vec![format!("CRL of {}", list.issuer)];
     let mut line = |label: &str, value: String| lines.push(format!("  {label:<11}  {value}"));
     line("number", list.number.clone().unwrap_or_else(|| "none".to_owned()));
     line("made", format!("{}, {}", list.this_update, list.this_update.relative_to(now)));
     match list.next_update {
         Some(next) => {
             let overdue = if next < now {
-                "  (overdue: verifiers that check it may reject every certificate)"
+                "  (overdue: applications that check it may reject every certificate)"
             } else {
                 ""
             };
@@ -331,5 +331,5 @@ impl ListData {
 
 fn nothing_known() -> Diagnostic {
     Diagnostic::new(error_code::BAD_ENCODING, "the file has no supported content")
-        .compared("a certificate, request, revocation list, key or PKCS#12 container", "something else")
+        .compared("a certificate, request, CRL, key or PKCS#12 container", "something else")
 }

@@ -62,7 +62,7 @@ impl Former {
         if !chain.iter().any(is_issuer) {
             context
                 .terminal
-                .note("the old certificate is not under the cluster's root, so its names are not kept");
+                .note("the old certificate is not under the cluster's root, so its SANs are not kept");
             return Ok(Former::default());
         }
         let secs = u32::try_from(leaf.not_after.secs_since(leaf.not_before.plus(BACKDATE))).ok();
@@ -83,10 +83,10 @@ impl Former {
         }
         let shown = others.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         if !issue.names.is_empty() {
-            context.terminal.note(&format!("names of the old certificate are left out: {shown}"));
+            context.terminal.note(&format!("these SANs of the old certificate are left out: {shown}"));
             return Ok(own);
         }
-        context.terminal.note(&format!("the names of the old certificate are kept: {shown}"));
+        context.terminal.note(&format!("the SANs of the old certificate are kept: {shown}"));
         Names::new(own.iter().cloned().chain(others)).map_err(|error| error.explain())
     }
 

@@ -31,7 +31,7 @@ pub(super) async fn show(
     managers: &ManagerClient,
     now: UnixTime,
 ) -> Result<Exit, Diagnostic> {
-    let headings = &["NAME", "NAMES", "SERIAL", "EXPIRES", "STATE"];
+    let headings = &["NAME", "SANS", "SERIAL", "EXPIRES", "STATE"];
     let mut listing = Listing::new(context.terminal, "certificates", headings);
     let mut after = Vec::new();
     loop {

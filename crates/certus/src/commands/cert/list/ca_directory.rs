@@ -100,7 +100,7 @@ fn refuse_clusters_options(list: &List) -> Result<(), Diagnostic> {
         None => Ok(()),
         Some((option, _)) => Err(Diagnostic::new(
             error_code::USAGE,
-            format!("{option} is for clusters, and --ca selects a CA in files"),
+            format!("{option} is for clusters, and --ca selects a file-based CA"),
         )
         .hint("leave out --ca and CERTUS_CA to list the certificates of a cluster")),
     }

@@ -53,7 +53,7 @@ pub(super) fn show(context: &Context, seen: &[v1::UnrecordedCert], now: UnixTime
             ]
         });
         let table = table(&["NODE", "ROLE", "SERIAL", "FINGERPRINT", "EXPIRES", "LAST SEEN"], rows);
-        format!("{table}\n{} not on record", count(seen.len() as u64, "certificate"))
+        format!("{table}\n{} not in the database", count(seen.len() as u64, "certificate"))
     };
     context.terminal.report(&report, text);
     Exit::Done

@@ -16,7 +16,7 @@ pub(super) fn note_other_issuer(context: &Context, dir: &CaDir, part: &Part) {
         let names = names(moved.map(|planned| planned.old.name.as_str()));
         if !names.is_empty() {
             let to = if ca.subject == signer.subject { "its newer key" } else { &signer.subject };
-            context.terminal.note(&format!("{names}: the issuer changes from {} to {to}", ca.subject));
+            context.terminal.note(&format!("{names}: the signing CA changes from {} to {to}", ca.subject));
         }
     }
 }
@@ -44,7 +44,7 @@ pub(super) fn note_extensions(context: &Context, renewals: &[PlannedRenewal], si
     };
     note(
         &|_, renewal| renewal.leaf.predecessor.is_none(),
-        "the file was missing, so the certificate has only the name, names and role of the ledger",
+        "the file was missing, so the certificate has only the name, SANs and role that the ledger records",
     );
     let signer = signing.certificate().key_hash();
     note(
@@ -52,6 +52,6 @@ pub(super) fn note_extensions(context: &Context, renewals: &[PlannedRenewal], si
             let predecessor = renewal.leaf.predecessor.as_ref();
             issued.issuer != signer && predecessor.is_some_and(|old| old.inherited.describes_issuer())
         },
-        "another CA signs now; the URLs of the list, the issuer and OCSP are kept, and must serve this CA",
+        "another CA signs now; the CRL, CA Issuers and OCSP URLs are kept, so they must serve the new CA",
     );
 }

@@ -23,9 +23,10 @@ struct Report {
 
 pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic> {
     if revoke.wait {
-        let message = "--wait is for clusters: with a CA in files, hosts learn of a revocation from its list";
+        let message =
+            "--wait is for clusters: with a file-based CA, hosts learn of a revocation from the CRL";
         return Err(Diagnostic::new(error_code::USAGE, message)
-            .hint("run `certus ca crl --ca DIR`, and copy the list to the hosts"));
+            .hint("run `certus ca crl --ca DIR`, and copy the CRL to the hosts"));
     }
     let Some(object) = &revoke.object else {
         let message = "--token, --account and --services are for clusters";
@@ -61,7 +62,7 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
             text: "certificates: revoked".to_owned(),
             remedy: Some(match dir.has(ALL_LISTS) {
                 true => format!("copy the new {ALL_LISTS} to the hosts"),
-                false => "create the list with `certus ca crl`, and copy it to the hosts".to_owned(),
+                false => "create the CRL with `certus ca crl`, and copy it to the hosts".to_owned(),
             }),
         };
         return Ok(crate::events::effects::report_dry_run(context, &[effect]));
@@ -113,9 +114,10 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
         text + &format!("\nnext      {}", steps.join("\n          "))
     });
     if certs.iter().any(|cert| cert.role == Role::Issuer) {
-        context
-            .terminal
-            .note("this is a CA: all certificates below it end too, once the list of the CA above names it. certus ca add-issuer creates another");
+        context.terminal.note(
+            "this is a CA: all certificates below it are refused too, once it is on its parent's CRL. \
+                `certus ca add-issuer` creates another intermediate",
+        );
     }
     ca_dir::note_unrecorded(context, &inventory);
     ca_dir::note_adopted(context, &inventory);
@@ -138,7 +140,8 @@ fn steps(dir: &CaDir, revoke: &Revoke, certs: &[Issued], now: UnixTime) -> Vec<S
     signers.retain(|(signer, _)| certs.iter().any(|cert| cert.issuer == signer.key_hash()));
     if let Some((signer, _)) = signers.iter().find(|(signer, _)| !may_sign_lists(signer)) {
         return vec![format!(
-            "nobody learns of it: {} may not sign lists. A cluster that adopts this CA enforces it",
+            "no host learns of this revocation, because {} may not sign CRLs. A cluster that imports this \
+             CA enforces the revocation",
             signer.subject
         )];
     }

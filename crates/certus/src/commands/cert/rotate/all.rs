@@ -90,7 +90,10 @@ pub(crate) async fn run(context: &Context, rotate: &Rotate) -> Result<Exit, Diag
         rotation.services().await
     };
     all.await.map_err(|why| {
-        why.after("some holders may have renewed", "repeat the command: another renewal does no harm")
+        why.after(
+            "some certificates may be renewed already",
+            "repeat the command: another renewal does no harm",
+        )
     })?;
     Ok(rotation.end())
 }
@@ -222,20 +225,20 @@ impl Rotation {
             let mut text = format!("rotated   {} in {took}", count(summary.rotated, "node"));
             if summary.kept > 0 {
                 text.push_str(&format!(
-                    "\nlater     {} offline: renewed when back",
+                    "\nlater     {} offline: each renews when it reconnects",
                     count(summary.kept, "node")
                 ));
             }
             if summary.clients > 0 {
                 text.push_str(&format!(
-                    "\nlater     {}: renewed when used",
+                    "\nlater     {}: each renews with its next command",
                     count(summary.clients, "client")
                 ));
             }
             if summary.services > 0 {
                 text.push_str(&format!(
-                    "\nlater     {}: renewed by workers, or when ARI is read",
-                    count(summary.services, "service")
+                    "\nlater     {}: workers renew theirs, and ACME clients renew at their next ARI check",
+                    count(summary.services, "application certificate")
                 ));
             }
             text
@@ -252,7 +255,7 @@ impl Outcome {
     const fn text(self) -> &'static str {
         match self {
             Outcome::Rotated => "rotated",
-            Outcome::Kept => "offline, renews when it is back",
+            Outcome::Kept => "offline, renews when it reconnects",
             Outcome::Late => "notified, but did not renew in time",
             Outcome::Failed => "failed",
         }

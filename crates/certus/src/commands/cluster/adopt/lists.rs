@@ -25,21 +25,23 @@ impl ListData {
     pub(super) fn of(Handover { ca, key, list, .. }: &Handover) -> ListData {
         let until = list.as_ref().map(|list| list.next_update.unwrap_or(ca.not_after));
         let (state, text) = match (key, until) {
-            (Ok(_), _) => ("signed", "the cluster has its key, and signs its list".to_owned()),
+            (Ok(_), _) => ("signed", "the cluster has its key, and signs its CRL".to_owned()),
             (Err(why), Some(until)) if until >= ca.not_after => {
-                ("final", format!("{why}, so its list cannot grow"))
+                ("final", format!("{why}, so its CRL can no longer be updated"))
             }
             (Err(why), Some(until)) => (
                 "final",
                 format!(
-                    "{why}, so its list cannot grow. From {}, programs that check it refuse all its certificates",
+                    "{why}, so its CRL can no longer be updated. From {}, applications that check the CRL \
+                     refuse all certificates of this CA",
                     until.date()
                 ),
             ),
             (Err(why), None) => (
                 "none",
                 format!(
-                    "{why}, and it has no complete list: only nodes enforce its revocations, and no program gets the root by `adopted_ca`"
+                    "{why}, and it has no complete CRL: only nodes enforce its revocations, and \
+                     `adopted_ca` delivers this root to no application"
                 ),
             ),
         };
@@ -56,13 +58,13 @@ impl ListData {
 
 /// Returns the lines of the report, each after a line end.
 pub(super) fn text(lists: &[ListData]) -> String {
-    let words = std::iter::once("lists").chain(std::iter::repeat(""));
+    let words = std::iter::once("CRLs").chain(std::iter::repeat(""));
     let has_key = lists.iter().any(|list| list.why.is_none());
     let price = has_key
-        .then_some("so a compromise of a manager ends the trust in this CA; --without-ca-keys avoids that");
+        .then_some("a compromised manager therefore compromises this CA too; --without-ca-keys avoids that");
     let lacks_key = lists.iter().any(|list| list.why.is_some());
-    let way =
-        lacks_key.then_some("certus cluster crl --add FILE publishes a later list of a CA without its key");
+    let way = lacks_key
+        .then_some("certus cluster crl --add FILE publishes a newer CRL of a CA whose key the cluster lacks");
     let lines = lists.iter().map(|list| &list.text[..]).chain(price).chain(way);
     words.zip(lines).map(|(word, line)| format!("\n{word:<9} {line}")).collect()
 }

@@ -33,7 +33,7 @@ pub(super) async fn of_the_caller(tour: &mut TourState) -> Result<String, Diagno
     let epoch = revoked.epoch.unwrap_or_default();
     let at =
         ended.await.ok().flatten().ok_or_else(|| {
-            not_observed("web-2's live connection was not cut", "its end", "it still lives")
+            not_observed("web-2's live connection was not terminated", "closed", "still open")
         })?;
     let cut_after = u64::try_from(at.duration_since(start).as_micros()).unwrap_or(u64::MAX);
     let enforcement = tour.cluster.managers.enforcement(epoch, Duration::from_secs(5)).await?;
@@ -44,7 +44,7 @@ pub(super) async fn of_the_caller(tour: &mut TourState) -> Result<String, Diagno
     let by_web_1 = || tour.cut() > cut_before;
     wait_until(by_web_1)
         .await
-        .ok_or_else(|| not_observed("web-1 cut no connection", "one at least", "none"))?;
+        .ok_or_else(|| not_observed("web-1 terminated no connection", "one at least", "none"))?;
     drop(held);
 
     let fresh = to_web_1(credentials.clone())?;
@@ -52,7 +52,7 @@ pub(super) async fn of_the_caller(tour: &mut TourState) -> Result<String, Diagno
     tour.expect_refusal(&resuming, "certificate_revoked", "revoked").await?;
     renewal_is_refused(tour, credentials).await?;
     let cut_after = duration(cut_after);
-    Ok(format!("live connection cut after {cut_after}, handshake, resumption and renewal refused"))
+    Ok(format!("live connection terminated after {cut_after}; handshake, resumption and renewal refused"))
 }
 
 /// Checks that before the revocation, the second connection resumes the session of the first.

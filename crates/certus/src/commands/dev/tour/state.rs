@@ -35,9 +35,9 @@ impl TourState {
         let cluster = DevCluster::open(dir).await?;
         let status = cluster.managers.status().await?;
         if status.roots.is_empty() || status.issuers.is_empty() {
-            return Err(not_observed("the cluster has no root or no issuer", "one of each", "none"));
+            return Err(not_observed("the cluster has no root or no intermediate CA", "one of each", "none"));
         }
-        Ok((TourState { cluster, live: None }, "root, issuer, operator".to_owned()))
+        Ok((TourState { cluster, live: None }, "root, intermediate CA, operator".to_owned()))
     }
 
     /// Joins both workers. Checks that the manager has recorded the keys in their directories.

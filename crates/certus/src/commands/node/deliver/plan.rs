@@ -91,7 +91,10 @@ fn read(file: &Path) -> Result<Bytes, Diagnostic> {
     read_trusted(file, CONFIG_BYTES_MAX).map_err(|error| {
         let hint = match error.kind() {
             std::io::ErrorKind::NotFound => "create the file, or name another one",
-            _ => "it runs commands from this file, so only root may be able to change the file and the directories above it: chown root, chmod go-w",
+            _ => {
+                "`certus deliver` runs commands from this file, so nobody but root must be able to change \
+                the file and the directories above it: chown root, chmod go-w"
+            }
         };
         Diagnostic::new(error_code::CONFIGURATION, format!("`certus deliver` cannot use {}", file.display()))
             .fact("because", error)

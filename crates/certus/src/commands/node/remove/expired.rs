@@ -54,8 +54,8 @@ pub(crate) async fn run(context: &Context, remove: &RemoveNode, since: Lifetime)
     let report = Report { nodes: found };
     context.terminal.report(&report, || {
         let removed =
-            report.nodes.iter().map(|node| format!("removed   {}\n", format::short_node(&node.node)));
-        format!("{}{} removed", removed.collect::<String>(), count(report.nodes.len() as u64, "node"))
+            report.nodes.iter().map(|node| format!("\nremoved   {}", format::short_node(&node.node)));
+        format!("{} removed{}", count(report.nodes.len() as u64, "node"), removed.collect::<String>())
     });
     Ok(Exit::Done)
 }
@@ -100,7 +100,7 @@ fn confirm(terminal: Terminal, nodes: usize) -> Result<(), Diagnostic> {
     }
     let nodes = count(nodes as u64, "node");
     let question =
-        format!("Remove {nodes}? To come back with its id, each needs a token made with --replace.");
+        format!("Remove {nodes}? To come back with its id, each needs a join token created with --replace.");
     match Confirm::new(&question).with_default(false).prompt() {
         Ok(true) => Ok(()),
         Ok(false) | Err(_) => Err(not_removed("not removed")),

@@ -29,7 +29,7 @@ pub(crate) async fn run(context: &Context, start: &StartWorker) -> Result<Exit, 
     let of_pod = start.service_account_token.as_deref().map(pod_id).transpose()?;
     let id = start.id.clone().or(of_pod).or(config.id.clone());
     if let Some(id) = id.as_ref().filter(|_| start.oidc.is_some()) {
-        let why = Diagnostic::new(error_code::CONFIGURATION, "with --oidc, the admission rule gives the id");
+        let why = Diagnostic::new(error_code::CONFIGURATION, "with --oidc, the join rule sets the id");
         return Err(why.fact("id", id).hint("remove `id` from the configuration"));
     }
     let _probes = certus_kubernetes::probes::serve(&start.probe).await?;
@@ -62,7 +62,9 @@ fn with_identity(
     let token_file = start.token_file.clone().or(config.token_file.clone());
     let mut asked = start.token_file.as_deref();
     if let Some(file) = asked.take_if(|file| has_identity && join_token::is_gone(file)) {
-        context.terminal.note(&format!("there is no token in {}: going on without one", file.display()));
+        context
+            .terminal
+            .note(&format!("there is no join token in {}: continuing without one", file.display()));
     }
     let given = TokenSources { token: start.token.as_ref(), asked, file: token_file.as_deref() };
     // An operator's approval takes the place of a token.
@@ -85,7 +87,7 @@ fn check_pins(pins: &[Option<Pin>]) -> Result<(), Diagnostic> {
         "--pin, the URL in --manager and the join token must name the same root",
     )
     .compared(first, other)
-    .hint("use a token of that cluster; if its root was replaced, remove the old pin"))
+    .hint("use a join token of that cluster; if its root was replaced, remove the old root fingerprint"))
 }
 
 fn join_method(start: &StartWorker, pin: Option<Pin>, has_token: bool) -> JoinMethod {
