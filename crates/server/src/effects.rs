@@ -17,7 +17,7 @@ pub struct EffectReport {
     pub count: u64,
     /// Some of them, newest first.
     pub names: Vec<String>,
-    /// The kind and the outcome as text.
+    /// A sentence about the subjects and their outcome.
     pub text: String,
     /// The action that the operator still has to take.
     pub remedy: Option<String>,
@@ -27,14 +27,13 @@ impl EffectReport {
     /// Returns a report for each of `effects`.
     pub fn all(effects: &Effects) -> Vec<EffectReport> {
         let report = |effect: &certus_ca::Effect| {
-            let (subject, noun) = effect.subject.names();
             let (text, remedy) = effect.describe();
             EffectReport {
-                subject: subject.to_owned(),
+                subject: effect.subject.name().to_owned(),
                 outcome: effect.outcome.name().to_owned(),
                 count: effect.count,
                 names: effect.names.clone(),
-                text: format!("{noun}: {text}"),
+                text,
                 remedy: remedy.map(str::to_owned),
             }
         };

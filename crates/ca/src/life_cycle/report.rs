@@ -165,32 +165,32 @@ pub enum Outcome {
 }
 
 impl Subject {
-    /// Returns the subject's name in JSON, and its plural noun.
-    pub fn names(self) -> (&'static str, &'static str) {
+    /// Returns the subject's name in JSON.
+    pub fn name(self) -> &'static str {
         match self {
-            Subject::Holder(HolderKind::Worker) => ("worker", "workers"),
-            Subject::Holder(HolderKind::Pod) => ("pod", "pods"),
-            Subject::Holder(HolderKind::Operator) => ("operator", "operators"),
-            Subject::Holder(HolderKind::Manager) => ("manager", "managers"),
-            Subject::Holder(HolderKind::JoiningManager) => ("joining_manager", "joining managers"),
-            Subject::Holder(HolderKind::Service) => ("service", "ACME services"),
-            Subject::Holder(HolderKind::PodCertificate) => ("pod_certificate", "pod certificates"),
-            Subject::Holder(HolderKind::ManagerPort) => ("manager_port", "public ports"),
-            Subject::Holder(HolderKind::Program) => ("program", "programs of workers"),
-            Subject::Holder(HolderKind::Workload) => ("workload", "workloads"),
-            Subject::Holder(HolderKind::Manual) => ("manual_certificate", "certificates renewed by hand"),
-            Subject::Holder(HolderKind::Adopted) => ("adopted_certificate", "adopted certificates"),
-            Subject::Token => ("token", "tokens"),
-            Subject::ServiceToken => ("service_token", "service tokens"),
-            Subject::Account => ("account", "ACME accounts"),
-            Subject::Rule => ("workload_rule", "workload rules"),
-            Subject::AdmissionRule => ("admission_rule", "admission rules"),
-            Subject::Block => ("block", "blocks"),
-            Subject::Issuer => ("issuer", "issuers"),
-            Subject::AdoptedCa => ("adopted_ca", "adopted CA"),
-            Subject::Setting => ("setting", "settings"),
-            Subject::Certificate => ("certificate", "certificates"),
-            Subject::Verifier => ("verifier", "other programs"),
+            Subject::Holder(HolderKind::Worker) => "worker",
+            Subject::Holder(HolderKind::Pod) => "pod",
+            Subject::Holder(HolderKind::Operator) => "operator",
+            Subject::Holder(HolderKind::Manager) => "manager",
+            Subject::Holder(HolderKind::JoiningManager) => "joining_manager",
+            Subject::Holder(HolderKind::Service) => "service",
+            Subject::Holder(HolderKind::PodCertificate) => "pod_certificate",
+            Subject::Holder(HolderKind::ManagerPort) => "manager_port",
+            Subject::Holder(HolderKind::Program) => "program",
+            Subject::Holder(HolderKind::Workload) => "workload",
+            Subject::Holder(HolderKind::Manual) => "manual_certificate",
+            Subject::Holder(HolderKind::Adopted) => "adopted_certificate",
+            Subject::Token => "token",
+            Subject::ServiceToken => "service_token",
+            Subject::Account => "account",
+            Subject::Rule => "workload_rule",
+            Subject::AdmissionRule => "admission_rule",
+            Subject::Block => "block",
+            Subject::Issuer => "issuer",
+            Subject::AdoptedCa => "adopted_ca",
+            Subject::Setting => "setting",
+            Subject::Certificate => "certificate",
+            Subject::Verifier => "verifier",
         }
     }
 }

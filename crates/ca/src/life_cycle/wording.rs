@@ -1,343 +1,310 @@
-//! The text of each effect, and its remedy.
+//! The sentence of each effect, and its remedy.
+//!
+//! A sentence begins with a verb in the past tense, or says what "will" happen, so that a dry run can say "would".
+//! `{}` stands for the subjects.
+
+mod holders;
+
+use certus_pki::escape;
 
 use super::report::{Effect, Outcome, Subject};
 use crate::read::HolderKind;
 
-const RENEW_SERVICES: &str = "run each ACME client with its option to force a renewal, unless it reads ARI";
-const RESTART_PODS: &str =
-    "restart these pods, so that they get new certificates: kubectl delete pod -n NAMESPACE NAME";
-const WITHOUT_ADOPTED: &str = "workers take its root out of the entries with `adopted_ca`, and its lists stop growing. Remove that root \
-                               from all other programs, and give its holders new certificates";
-const SIGN_AGAIN: &str = "for certificates by hand, issue each again, and install it: certus cert sign --cluster, or certus cert issue --cluster";
-const NEW_ROOT_FILE: &str =
-    "give other programs the current roots: certus cluster bundle --output ca.crt --force";
+/// The names in a sentence. JSON has more.
+const NAMES_SHOWN: usize = 5;
+/// The limit of names for subjects that the operator should check.
+const NAMES_TO_CHECK: usize = 20;
 
-impl Effect {
-    /// Returns the description, and the operator's remedy if there is one.
-    pub fn describe(&self) -> (String, Option<&'static str>) {
-        let (text, remedy) = match self.subject {
-            Subject::Holder(kind) => describe_holder(kind, self.outcome),
-            Subject::Verifier => describe_verifier(self.outcome),
-            subject => describe_other(subject, self.outcome),
-        };
-        (self.until.map_or_else(|| text.to_owned(), |until| format!("{text} until {}", until.date())), remedy)
-    }
-}
+const WITHOUT_IMPORTED: &str = "remove the imported CA's root from your applications, and replace the certificates that it issued. \
+                                Workers remove it from entries with `adopted_ca`. Its CRLs are no longer updated";
+const NEW_ROOT_FILE: &str = "give your applications the current roots: certus cluster bundle --output ca.crt --force";
 
+/// A sentence, and the operator's remedy if there is one.
 type Description = (&'static str, Option<&'static str>);
 
-fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
-    use HolderKind::{
-        Adopted, JoiningManager, Manager, ManagerPort, Manual, Operator, Pod, PodCertificate, Program,
-        Service, Worker, Workload,
-    };
-    match (outcome, kind) {
-        (Outcome::Revoked, Manager) => (
-            "revoked; each node refuses them once it learns of that",
-            Some(
-                "give another manager's address to whatever knows only this one: sleeping nodes, idle operators, ACME clients, `cluster set --url`",
-            ),
-        ),
-        (Outcome::Revoked, Worker | Pod | Operator | JoiningManager | Adopted) => {
-            ("revoked; each node refuses them once it learns of that", None)
+impl Effect {
+    /// Returns a sentence that names the subjects, and the operator's remedy if there is one.
+    pub fn describe(&self) -> (String, Option<&'static str>) {
+        let (sentence, remedy) = match self.subject {
+            Subject::Holder(kind) => holders::describe(kind, self.outcome),
+            Subject::Verifier => describe_applications(self.outcome),
+            Subject::Block => describe_block(self.outcome),
+            subject => describe_other(subject, self.outcome),
+        };
+        let mut text = sentence.replacen("{}", &self.subjects(), 1);
+        if let Some(first) = text.get_mut(..1) {
+            first.make_ascii_uppercase();
         }
-        (Outcome::Revoked, Service | PodCertificate | ManagerPort | Program | Manual) => ("revoked", None),
-        (Outcome::Revoked, Workload) => ("revoked; nodes refuse them", None),
-        (Outcome::Distrusted, Workload) => {
-            ("may be refused until their workers renew them, which needs a rule that is not suspended", None)
+        if let Some(until) = self.until {
+            text += &format!(" until {}", until.date());
         }
-        (Outcome::Distrusted, Program) => (
-            "refused until they use renewed certificates; their workers renew them at once, or when they are back, unless their entries were removed",
-            None,
-        ),
-        (Outcome::Distrusted, Manual) => ("refused", Some(SIGN_AGAIN)),
-        (Outcome::BelowFormerRoot, Program | Workload) => (
-            "valid; their workers renew them at once, or when they are back; finishing waits until the programs use the new ones; removed entries do not count",
-            None,
-        ),
-        (Outcome::Renews, Program | Workload) => {
-            ("valid; their workers renew them at once, or when they are back", None)
+        text.push('.');
+        if (self.subject, self.outcome) == (Subject::Block, Outcome::Blocked) {
+            text += &format!(" Undo: certus block remove {}", self.only_plain_name().unwrap_or("NAME"));
         }
-        (Outcome::BelowFormerRoot, Manual) => (
-            "valid below the former root; finishing waits until they are revoked or expire",
-            Some(
-                "issue each again with --cluster, install it, then revoke the former one: certus cert revoke SERIAL (certus cluster status)",
-            ),
-        ),
-        (Outcome::Suspended, Program | Workload) => {
-            ("valid until they expire; they get no new certificates", None)
+        (text, remedy)
+    }
+
+    /// Returns `worker web-1`, `3 workers (web-1, web-2, web-3)` or `3 workers`.
+    fn subjects(&self) -> String {
+        let shown = match self.outcome {
+            _ if self.subject == Subject::Certificate => 0,
+            Outcome::Unchanged | Outcome::Follows => 0,
+            // A confirmation lists all that it resumes.
+            Outcome::Confirmed => usize::MAX,
+            Outcome::Listed | Outcome::Suspended | Outcome::OtherIncident | Outcome::Changed => NAMES_TO_CHECK,
+            Outcome::Distrusted | Outcome::Closed | Outcome::LacksList => NAMES_TO_CHECK,
+            Outcome::StillOpen if self.subject == Subject::Block => NAMES_TO_CHECK,
+            _ => NAMES_SHOWN,
+        };
+        // The name of an imported certificate may have line breaks.
+        let names: Vec<_> = self.names.iter().take(shown).map(|name| escape::line(name)).collect();
+        let more = if names.len() < self.names.len() { ", …; --json has more" } else { "" };
+        let list = names.join(", ") + more;
+        match (self.subject.noun(), self.count) {
+            (None, _) => list,
+            (Some(noun), 0) => format!("{noun}s"),
+            (Some(noun), 1) if names.is_empty() => format!("1 {noun}"),
+            (Some(noun), count) if names.is_empty() => format!("{count} {noun}s"),
+            (Some(noun), 1) if self.subject != Subject::Issuer => format!("{noun} {list}"),
+            (Some(noun), _) if self.subject == Subject::Issuer => format!("the {noun}s of {list}"),
+            (Some(noun), count) => format!("{count} {noun}s ({list})"),
         }
-        (Outcome::Distrusted, Worker | Pod | Manager) => {
-            ("renew at once, or when they are back; until then nodes refuse them", None)
-        }
-        (Outcome::Distrusted, Operator | JoiningManager) => ("renew at their next use", None),
-        (Outcome::Distrusted, Service) => ("refused until they renew; ARI says now", Some(RENEW_SERVICES)),
-        (Outcome::Distrusted, PodCertificate) => ("refused until they renew", Some(RESTART_PODS)),
-        (Outcome::Distrusted, Adopted) => ("refused", None),
-        (Outcome::Distrusted | Outcome::BelowFormerRoot | Outcome::Renews, ManagerPort) => {
-            ("renewed by the managers that remain", None)
-        }
-        (Outcome::Suspended, Worker | Pod | Operator) => {
-            ("valid until they expire; their admission rule gives no new certificates", None)
-        }
-        (Outcome::Suspended, _) => ("valid until they expire; their accounts get no new ones", None),
-        (Outcome::BelowFormerRoot, Service) => {
-            ("valid below the former root; ARI says now; finishing waits for them", Some(RENEW_SERVICES))
-        }
-        (Outcome::BelowFormerRoot, _) => {
-            ("valid below the former root; finishing waits until they renew or expire", None)
-        }
-        (Outcome::Renews, Worker | Pod | Manager) => {
-            ("renew at once, or when they are back; connections stay", None)
-        }
-        (Outcome::Renews, Operator | JoiningManager) => ("valid; renew when they are used", None),
-        (Outcome::Renews, Service) => ("valid; ARI says now", None),
-        (Outcome::Renews, Manual) => (
-            "valid, but a CA in their chain is replaced: it may expire first, or its list may take no further revocation",
-            Some(SIGN_AGAIN),
-        ),
-        (Outcome::Renews, PodCertificate | Adopted) => ("valid until they expire", None),
-        (Outcome::Listed, Worker | Pod) => (
-            "stay; check that you know them",
-            Some(
-                "remove a worker that you do not know: certus node remove NAME, or all of a token: certus cert revoke --token ID",
-            ),
-        ),
-        (Outcome::Listed, Operator) => (
-            "stay; check that you know them",
-            Some("remove an operator that you do not know: certus cluster operators remove NAME"),
-        ),
-        (Outcome::Listed, Manager | JoiningManager) => (
-            "stay; check that you know them",
-            Some("remove a manager that you do not know: certus manager remove NAME --compromised"),
-        ),
-        (Outcome::Listed, Service | PodCertificate | ManagerPort | Program | Workload | Manual | Adopted) => {
-            (
-                "stay valid; check that you know them",
-                Some(
-                    "revoke a certificate that you do not know: certus cert revoke SERIAL (certus cert list --services)",
-                ),
-            )
-        }
-        (Outcome::StillOpen, Operator) => (
-            "may have the id or the origin of a revoked one, but still have a valid certificate and can get more",
-            Some("if one of them must stay out: certus cluster operators remove ID"),
-        ),
-        (Outcome::StillOpen, _) => (
-            "still have a valid certificate with this id or name, and can get more",
-            Some("if such a node must stay out: certus cert revoke ROLE/ID"),
-        ),
-        (Outcome::Unrecorded, HolderKind::Program) => (
-            "their workers have not returned since the restore, so any certificates from after the backup are not revoked yet. They are valid at the latest",
-            Some(
-                "a forbidden workload or a removed name is revoked when its worker returns; repeat a `certus cert revoke NAME` then. If you have such a certificate: certus cert revoke FILE",
-            ),
-        ),
-        (Outcome::Unrecorded, Operator) => (
-            "a restore has lost any certificates from after the backup. They have no grant, but peers accept them at the latest",
-            Some(
-                "certus cert list --unknown shows those that managers have seen; then certus cert revoke SERIAL or FILE. To end all of them, distrust their issuers: certus manager remove ID --compromised, for each manager from before the restore",
-            ),
-        ),
-        (Outcome::Unrecorded, _) => (
-            "a restore has lost any certificates that they and their programs got after the backup. A worker's are revoked when it returns; others are valid for their lifetime, at the latest",
-            Some(
-                "if you have such a certificate: certus cert revoke FILE. If you cannot wait for its expiry, distrust its issuer, which a new root does not: certus manager remove ID --compromised, for each manager from before the restore, also a lost one. The restored one needs a successor first",
-            ),
-        ),
-        (Outcome::GrantChanged, _) => ("have another grant", None),
-        (Outcome::Follows, Operator) => (
-            "follow at their next command; until then their files have the former chain, which other programs may refuse",
-            None,
-        ),
-        (Outcome::Follows, _) => ("follow, also when they are back; connections stay", None),
-        _ => ("not affected", None),
+    }
+
+    /// Returns the name of the only subject, unless a shell would take it for more than text.
+    fn only_plain_name(&self) -> Option<&str> {
+        let [name] = &self.names[..] else { return None };
+        let is_plain = name.chars().all(|letter| letter.is_ascii_alphanumeric() || "/-_.:@".contains(letter));
+        (is_plain && !name.starts_with('-')).then_some(name)
     }
 }
 
-fn describe_verifier(outcome: Outcome) -> Description {
+impl Subject {
+    /// Returns what one subject is called, or `None` if the sentence says that.
+    fn noun(self) -> Option<&'static str> {
+        Some(match self {
+            Subject::Holder(HolderKind::Worker) => "worker",
+            Subject::Holder(HolderKind::Pod) => "pod",
+            Subject::Holder(HolderKind::Operator) => "operator",
+            Subject::Holder(HolderKind::Manager) => "manager",
+            Subject::Holder(HolderKind::JoiningManager) => "joining manager",
+            Subject::Holder(HolderKind::Service) => "ACME certificate",
+            Subject::Holder(HolderKind::PodCertificate) => "pod certificate",
+            Subject::Holder(HolderKind::ManagerPort) => "public port certificate",
+            Subject::Holder(HolderKind::Program) => "application certificate",
+            Subject::Holder(HolderKind::Workload) => "workload",
+            Subject::Holder(HolderKind::Manual) => "manually issued certificate",
+            Subject::Holder(HolderKind::Adopted) => "imported certificate",
+            Subject::Token => "join token",
+            Subject::ServiceToken => "EAB credential",
+            Subject::Account => "ACME account",
+            Subject::Rule => "workload rule",
+            Subject::AdmissionRule => "join rule",
+            Subject::Issuer => "intermediate CA",
+            Subject::AdoptedCa => "imported CA",
+            Subject::Setting => "setting",
+            Subject::Certificate => "certificate",
+            Subject::Block | Subject::Verifier => return None,
+        })
+    }
+}
+
+fn describe_applications(outcome: Outcome) -> Description {
     match outcome {
-        Outcome::Revoked => ("refuse the revoked certificates, if they read the lists or ask by OCSP", None),
+        Outcome::Revoked => ("Applications that check CRLs or OCSP will refuse the revoked certificates", None),
         Outcome::Distrusted => (
-            "refuse all certificates of the distrusted issuers by the root's list; OCSP answers `unauthorized`",
+            "Applications that check the root's CRL will refuse all certificates of the distrusted intermediate CAs. OCSP will answer `unauthorized`",
             None,
         ),
         Outcome::LosesWorker => (
-            "get no further lists or roots from a revoked worker, so they accept certificates that are revoked later",
-            Some(
-                "stop the programs of a revoked worker, or let it join again: certus token create --id ID --replace",
-            ),
+            "The applications of a revoked worker ({}) will get no more CRLs or roots, so they will miss later revocations",
+            Some("stop the applications of the revoked worker, or let it join again: certus token create --id ID --replace"),
         ),
-        Outcome::ReplacesRoot => ("trust the stolen root until they get the new one", Some(NEW_ROOT_FILE)),
+        Outcome::ReplacesRoot => {
+            ("Applications will trust the compromised root until they get the new one", Some(NEW_ROOT_FILE))
+        }
         Outcome::ReplacesFormerRoot => (
-            "accept the distrusted issuers if they have a former root: its list cannot grow",
+            "Applications that trust a previous root will accept the distrusted intermediate CAs, because that root's CRL can no longer be updated",
             Some(NEW_ROOT_FILE),
         ),
         Outcome::NeedsNewRoot => (
-            "accept the distrusted issuers below an undone, lost or offline former root: its list cannot grow",
+            "Applications will accept the distrusted intermediate CAs below an undone, lost or offline previous root, because its CRL can no longer be updated",
             Some(
-                "take the step replace-root or finish of certus cluster status, then give other programs the new root: certus cluster bundle --output ca.crt --force",
+                "do the task replace-root or finish in certus cluster status, then give your applications the new root: certus cluster bundle --output ca.crt --force",
             ),
         ),
         Outcome::RootOffline => (
-            "accept the distrusted issuers until the root signs a new list",
-            Some("let the root sign its list: certus cluster root bring-online FILE"),
+            "Applications will accept the distrusted intermediate CAs until the offline root signs a new CRL",
+            Some("let the root sign its CRL: certus cluster root bring-online FILE"),
         ),
         Outcome::ListCannotGrow => (
-            "learn of the revocation by OCSP only: the issuer's manager was removed, or its PKCS#11 token is away, so its list cannot grow",
+            "Applications will learn of the revocation by OCSP only. The CRL cannot be updated, because its manager was removed or its HSM is unreachable",
             None,
         ),
         Outcome::LosesRoot => {
-            ("refuse the cluster if they have only one of these roots", Some(NEW_ROOT_FILE))
+            ("Applications will refuse the cluster if they trust only one of these roots: {}", Some(NEW_ROOT_FILE))
         }
         Outcome::TrustsSignature => (
-            "accept the stolen keys if they trust the company, until it revokes its signatures",
-            Some("once those roots have ended, have the company revoke all its certificates for them"),
+            "Applications that trust the external root CA will accept the compromised keys until that CA revokes its certificates for them ({})",
+            Some("once the cluster no longer trusts those roots, have the external CA revoke all its certificates for them"),
         ),
         Outcome::NoList => (
-            "are not told: the cluster lacks the key that signs the list",
-            Some(
-                "for an adopted CA, revoke it there too, and publish the new list: certus cluster crl --add FILE",
-            ),
+            "Applications will not learn of the revocation, because the cluster lacks the key that signs the CRL",
+            Some("revoke the certificate at the imported CA too, and publish its new CRL: certus cluster crl --add FILE"),
         ),
         Outcome::LacksList => (
-            "refuse chains below a newer CA if they check lists, until their workers deliver its list",
-            Some("start the workers that are away, and mend the entries that fail: certus cluster status"),
+            "Some applications lack the CRL of a new CA ({}). If they check CRLs, they will refuse its certificates until their workers deliver it",
+            Some("start the workers that are offline, and fix the `certificates` entries that fail: certus cluster status"),
         ),
         Outcome::Follows => (
-            "go on with the file of roots that they had before the rotation; a file of lists that no worker keeps must be fetched again",
+            "Applications will keep working with the roots that they have. If no worker delivers their CRLs, download the CRLs again",
             None,
         ),
-        _ => ("not affected; lists and OCSP go on", None),
+        _ => ("Applications will not be affected; CRLs and OCSP will keep working", None),
+    }
+}
+
+fn describe_block(outcome: Outcome) -> Description {
+    match outcome {
+        Outcome::Blocked => ("Blocked {}", None),
+        Outcome::Unblocked => ("Unblocked {}. Revoked certificates will stay revoked", None),
+        Outcome::StillBlocked => (
+            "Other blocks will still keep the same machine or person out: {}",
+            Some("to let them back in, check these blocks (certus block list) and remove them too: certus block remove NAME"),
+        ),
+        Outcome::StillOpen => (
+            "These accounts may have the blocked address without having presented it, and their changes will stay: {}",
+            Some(
+                "look up each account at the identity provider; `certus cluster audit --node ID` shows its subject and its changes. If it belongs to the blocked person: certus cluster operators remove ID --compromised",
+            ),
+        ),
+        Outcome::Listed => (
+            "These logins lack a claim that could contain the blocked address: {}. They will be revoked, except your own, and new logins will need that claim",
+            Some(
+                "ask these people to log in again. If they have no such claim, repeat the block with --as and only the claims that contain the address, or block the person's id instead",
+            ),
+        ),
+        Outcome::Closed => (
+            "These ids will still renew, but cannot join, because the blocked machine gets the same JWTs as a new one: {}",
+            Some("delete the blocked machine, and remove its block when its last JWT has expired: certus block remove NAME"),
+        ),
+        _ => (
+            "The attacker may have removed these blocks: {}",
+            Some("restore each block that you did not remove yourself: certus block add NAME"),
+        ),
     }
 }
 
 fn describe_other(subject: Subject, outcome: Outcome) -> Description {
+    let listed = |remedy| ("{} will stay in force, and may be the attacker's", Some(remedy));
     match (subject, outcome) {
         (Subject::AdoptedCa, Outcome::Distrusted) => (
-            "distrusted, because the managers had its key, or it has signed the stolen root",
-            Some(WITHOUT_ADOPTED),
+            "Distrusted {}, because the managers had its key, or because it signed the compromised root",
+            Some(WITHOUT_IMPORTED),
         ),
-        (Subject::AdoptedCa, Outcome::Closed) => ("no longer trusted", Some(WITHOUT_ADOPTED)),
-        (Subject::Block, Outcome::StillOpen) => (
-            "these accounts may have the address without having shown it, and the changes that they have made stay",
-            Some(
-                "look up each account at the provider; `certus cluster audit --node ID` has its subject and its changes. If it is that person's: certus cluster operators remove ID --compromised",
-            ),
-        ),
-        (Subject::Block, Outcome::Listed) => (
-            "these logins lack a claim that could have the blocked address. They end, except that of the admin who blocks, and new ones need that claim",
-            Some(
-                "these people log in again. If they have no such claim, repeat the block with --as and only the claims that have the address, or replace it by a block of the person's id",
-            ),
-        ),
-        (Subject::Block, Outcome::Closed) => (
-            "these ids renew, but none joins: the blocked machine has the same tokens as a new one",
-            Some(
-                "delete the blocked machine, and end its block when its last token has expired: certus block remove NAME",
-            ),
-        ),
-        (_, Outcome::Closed) => ("closed: they admit nobody new", None),
-        (Subject::Block, Outcome::Blocked) => {
-            ("set: they stay out until you let them back (certus block remove)", None)
-        }
-        (Subject::Block, Outcome::Unblocked) => {
-            ("ended: they may join again; revoked certificates stay revoked", None)
-        }
-        (Subject::Block, Outcome::StillBlocked) => (
-            "others still keep the same party out",
-            Some(
-                "if that party is to come back, check these blocks (certus block list) and end them too: certus block remove NAME",
-            ),
-        ),
-        (Subject::Block, _) => (
-            "the intruder may have ended them",
-            Some("block again whom you have not let back yourself: certus block add NAME"),
-        ),
+        (Subject::AdoptedCa, Outcome::Closed) => ("Distrusted {}", Some(WITHOUT_IMPORTED)),
+        (_, Outcome::Closed) => ("Revoked {}, so that nobody else can use it to join", None),
         (_, Outcome::OtherIncident) => (
-            "stay suspended by another incident",
+            "{} will stay suspended because of another incident",
             Some(
-                "remove those that an intruder has made. For the others, repeat this with --incident NUMBER and the time of that intrusion",
+                "remove those that an attacker made. For the others, repeat this with --incident NUMBER and the time of that intrusion",
             ),
         ),
         (Subject::Account, Outcome::StillOpen) => (
-            "can order new certificates",
-            Some("if that client must stay out, end its account: certus cert revoke --account ID"),
+            "{} can still order new certificates",
+            Some("to keep that ACME client out, deactivate its account: certus cert revoke --account ID"),
         ),
-        (Subject::Rule, Outcome::StillOpen) => {
-            ("give new certificates", Some("if that workload must stay out: certus workload forbid NAME"))
-        }
+        (Subject::Rule, Outcome::StillOpen) => (
+            "{} will still issue new certificates",
+            Some("to keep that workload out: certus workload forbid NAME"),
+        ),
         (Subject::AdmissionRule, Outcome::StillOpen) => (
-            "admit the holder again with a fresh token",
-            Some("if that holder must stay out: certus block add ROLE/ID"),
+            "{} will let the certificate's owner join again with a new JWT",
+            Some("to keep that owner out: certus block add ROLE/ID"),
         ),
-        (Subject::Account, Outcome::Revoked) => ("ended; their clients need a new token", None),
-        (Subject::Rule | Subject::AdmissionRule, Outcome::Revoked) => ("removed", None),
-        (Subject::AdmissionRule, Outcome::Suspended) => (
-            "suspended: nobody joins or renews by them",
-            Some(
-                "check the rules (certus admit list), then: certus admit confirm --unchanged-since TIME, or certus admit remove NAME --revoke",
-            ),
-        ),
-        (Subject::AdmissionRule, Outcome::Confirmed) => ("admit again", None),
-        (Subject::AdmissionRule, Outcome::Listed) => (
-            "stay; check that you know them",
-            Some("remove a rule that you do not know: certus admit remove NAME --revoke"),
-        ),
-        (Subject::Rule, Outcome::Suspended) => (
-            "suspended: their workloads get no certificates",
-            Some(
-                "check the rules (certus workload list), then: certus workload confirm --unchanged-since TIME, or certus workload forbid NAME --on PATTERN",
-            ),
-        ),
-        (Subject::Rule, Outcome::Confirmed) => ("give certificates again", None),
-        (Subject::Rule, Outcome::Listed) => (
-            "stay; check that you know them",
-            Some("remove a rule that you do not know: certus workload forbid NAME --on PATTERN"),
-        ),
-        (Subject::Setting, _) => {
-            ("the intruder may have changed them", Some("check the settings: certus cluster set"))
+        (Subject::Account, Outcome::Revoked) => {
+            ("Deactivated {}. A new account will need new EAB credentials", None)
         }
+        (Subject::Rule | Subject::AdmissionRule, Outcome::Revoked) => ("Removed {}", None),
+        (Subject::AdmissionRule, Outcome::Suspended) => (
+            "Suspended {}. Nobody can join or renew by a suspended rule",
+            Some(
+                "check the join rules (certus admit list), then: certus admit confirm --unchanged-since TIME, or certus admit remove NAME --revoke",
+            ),
+        ),
+        (Subject::AdmissionRule, Outcome::Listed) => {
+            listed("remove each join rule that you do not recognise: certus admit remove NAME --revoke")
+        }
+        (Subject::Rule, Outcome::Suspended) => (
+            "Suspended {}. A suspended rule issues no certificates",
+            Some(
+                "check the workload rules (certus workload list), then: certus workload confirm --unchanged-since TIME, or certus workload forbid NAME --on PATTERN",
+            ),
+        ),
+        (Subject::Rule, Outcome::Listed) => {
+            listed("remove each workload rule that you do not recognise: certus workload forbid NAME --on PATTERN")
+        }
+        (Subject::Setting, _) => ("The attacker may have changed {}", Some("check the settings: certus cluster set")),
         (_, Outcome::Changed) => (
-            "the intruder may have changed their names or terms, which apply at each renewal",
+            "The attacker may have changed the SANs or settings of {}, which apply at each renewal",
             Some("check these tokens (certus token list), and correct them: certus token set ID"),
         ),
         (Subject::Token, Outcome::StillOpen) => (
-            "still admit nodes, and a revoked node has had them",
-            Some("if that machine is in other hands, close its token: certus token revoke ID"),
+            "{} can still be used to join, and a revoked node knows the secret",
+            Some("if that machine is compromised, revoke its join token: certus token revoke ID"),
         ),
         (_, Outcome::StillOpen) => (
-            "still admit accounts, and an ended account has had them",
+            "{} can still create ACME accounts, and the owner of a deactivated account knows the secret",
             Some(
-                "if that client is in other hands, end its token with all its accounts and certificates: certus cert revoke --token ID --reason key-compromise",
+                "if that ACME client is compromised, revoke its EAB credentials with all their accounts and certificates: certus cert revoke --token ID --reason key-compromise",
             ),
         ),
-        (_, Outcome::Revoked) => ("revoked", None),
+        (_, Outcome::Revoked) => ("Revoked {}", None),
         (_, Outcome::Suspended) => (
-            "suspended: they get no certificates",
+            "Suspended {}. A suspended account gets no certificates",
             Some(
-                "check the accounts (certus acme accounts). End one whose machine was stolen: certus cert revoke --account ID. Let the others order again: certus acme confirm --unchanged-since TIME, or certus acme confirm ID",
+                "check the ACME accounts (certus acme accounts). Deactivate each one on a compromised machine: certus cert revoke --account ID. Let the others order again: certus acme confirm --unchanged-since TIME, or certus acme confirm ID",
             ),
         ),
-        (_, Outcome::Confirmed) => ("get certificates again", None),
-        (Subject::Account, Outcome::Listed) => (
-            "stay; check that you know them",
-            Some(
-                "end an account that you do not know (certus acme accounts): certus cert revoke --account ID",
-            ),
+        (_, Outcome::Confirmed) => ("Resumed {}", None),
+        (Subject::Account, Outcome::Listed) => listed(
+            "deactivate each ACME account that you do not recognise (certus acme accounts): certus cert revoke --account ID",
         ),
-        (Subject::AdoptedCa, _) => (
-            "stays; check that you adopted it",
-            Some("if you adopted no CA: certus cluster root distrust-adopted"),
-        ),
+        (Subject::AdoptedCa, _) => listed("if you imported no CA: certus cluster root distrust-adopted"),
         (_, Outcome::Listed) => (
-            "of removed managers, or in a former place of keys; stay trusted",
+            "{} will stay trusted, although the manager was removed or its keys have moved",
             Some(
-                "distrust the issuers of a removed manager that you do not know: certus manager remove NAME --compromised",
+                "if you do not recognise a removed manager, distrust its intermediate CAs: certus manager remove NAME --compromised",
             ),
         ),
-        (_, Outcome::Retires) => ("retire: they sign nothing, and stay trusted", None),
-        (_, Outcome::Distrusted) => ("distrusted", None),
-        _ => ("not affected", None),
+        (_, Outcome::Retires) => ("Retired {}. They will sign no more certificates, and stay trusted", None),
+        (_, Outcome::Distrusted) => ("Distrusted {}", None),
+        _ => ("{} will not be affected", None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sentence_names_its_subjects() {
+        let worker = Subject::Holder(HolderKind::Worker);
+        let many = ["a", "b", "c", "d", "e", "f"];
+        let cases: [(_, _, &[&str], _); 7] = [
+            (Subject::Block, Outcome::Blocked, &["worker/web-2"], "Blocked worker/web-2. Undo: certus block remove worker/web-2"),
+            (Subject::Block, Outcome::Blocked, &["a; rm b"], "Blocked a; rm b. Undo: certus block remove NAME"),
+            (worker, Outcome::Revoked, &["web\n2"], "Revoked worker web\\n2."),
+            (worker, Outcome::Revoked, &many, "Revoked 6 workers (a, b, c, d, e, …; --json has more)."),
+            (worker, Outcome::Unchanged, &["a", "b"], "2 workers will not be affected."),
+            (Subject::Issuer, Outcome::Distrusted, &["m2"], "Distrusted the intermediate CAs of m2."),
+            (Subject::Rule, Outcome::StillOpen, &["db"], "Workload rule db will still issue new certificates."),
+        ];
+        for (subject, outcome, names, text) in cases {
+            let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+            let effect = Effect { subject, outcome, count: names.len() as u64, names, until: None };
+            assert_eq!(effect.describe().0, text);
+        }
     }
 }

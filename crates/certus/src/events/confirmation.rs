@@ -64,7 +64,7 @@ pub(crate) async fn confirm(
     context.terminal.report(&report, || {
         format!(
             "confirmed {}{}",
-            count(report.confirmed, &subject.replace('_', " ")),
+            count(report.confirmed, &subject.replace("admission", "join").replace('_', " ")),
             effects::lines(&report.effects)
         )
     });

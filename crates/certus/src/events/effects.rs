@@ -11,13 +11,12 @@ use crate::context::Context;
 use crate::output::flows::FlowData;
 use crate::output::format;
 use crate::output::terminal::{Exit, count, thousands};
+use certus_client::view::effects::{sentence, would};
 use certus_client::view::flows::{self, Row};
 use certus_client::view::gaps::Cuts;
 
-/// The names that a line of text shows. JSON has more.
-const NAMES_SHOWN: usize = 5;
-/// The limit of names for subjects that the operator should check.
-const NAMES_TO_CHECK: usize = 20;
+/// The most pairs of nodes in a text. JSON has more.
+const PAIRS_SHOWN: usize = 20;
 
 #[derive(Serialize)]
 struct DryRun<'a> {
@@ -60,6 +59,7 @@ pub(crate) async fn dry_run(
     let reply = managers.preview_with_connections(request).await?;
     let effects = of(&reply.effects);
     let Some(list) = reply.connections else { return Ok(report_dry_run(context, &effects)) };
+    let effects = hypothetical(&effects);
     let rows = flows::rows(&list, managers.cluster().as_str(), format::now());
     let report = DryRun {
         dry_run: true,
@@ -76,11 +76,11 @@ pub(crate) async fn dry_run(
 /// break.
 fn cuts(list: &v1::FlowList, rows: &[Row<'_>]) -> String {
     let at_least = if list.more { "at least " } else { "" };
-    let block = |label: &str, remark: &str, of: fn(Cuts) -> u64| {
+    let block = |label: &str, verb: &str, remark: &str, of: fn(Cuts) -> u64| {
         let total = count(of(Cuts::of_all(list)), "live connection");
-        let mut text = format!("\n{label:<9} {at_least}{total}, {remark}");
+        let mut text = format!("\n{label:<9} Would {verb} {at_least}{total}, {remark}");
         let rows: Vec<_> = rows.iter().filter(|row| of(Cuts::of(row.flow)) > 0).collect();
-        for row in rows.iter().take(NAMES_TO_CHECK) {
+        for row in rows.iter().take(PAIRS_SHOWN) {
             let number = of(Cuts::of(row.flow));
             let live = if number == row.live() { row.number(|end| end.live) } else { thousands(number) };
             text += &format!(
@@ -91,21 +91,22 @@ fn cuts(list: &v1::FlowList, rows: &[Row<'_>]) -> String {
                 row.reported_by()
             );
         }
-        if rows.len() > NAMES_TO_CHECK {
-            text += &format!("\n          and {} more pairs; --json has them", rows.len() - NAMES_TO_CHECK);
+        if rows.len() > PAIRS_SHOWN {
+            text += &format!("\n          and {} more pairs; --json has them", rows.len() - PAIRS_SHOWN);
         }
         text
     };
     let all = Cuts::of_all(list);
-    let mut text = block("cuts", &flows::coverage(list), |cuts| cuts.cut);
+    let mut text = block("traffic", "terminate", &flows::coverage(list), |cuts| cuts.cut);
     if all.kept > 0 {
-        text += &block("keeps", "by the settings of the nodes", |cuts| cuts.kept);
+        text += &block("", "keep", "because of the nodes' settings", |cuts| cuts.kept);
     }
     text
 }
 
 /// Prints the effects of a command that was not carried out.
 pub(crate) fn report_dry_run(context: &Context, effects: &[EffectReport]) -> Exit {
+    let effects = &hypothetical(effects)[..];
     let text = || match effects.is_empty() {
         true => "dry run   nothing would change".to_owned(),
         false => format!("dry run   nothing was changed{}", lines(effects)),
@@ -131,30 +132,16 @@ pub(super) fn lines_with(effects: &[EffectReport], label: &'static str) -> Strin
         let labels = std::iter::once(label).chain(std::iter::repeat(""));
         labels.zip(lines).map(|(label, line)| format!("\n{label:<9} {line}")).collect::<String>()
     };
-    block("effects", effects.iter().map(line).collect()) + &block(label, remedies)
+    let sentences = effects.iter().filter(|effect| is_shown(effect)).map(|effect| sentence(&effect.clone().into()));
+    block("effects", sentences.collect()) + &block(label, remedies)
 }
 
-fn line(effect: &EffectReport) -> String {
-    let shown = match &effect.outcome[..] {
-        "unchanged" | "follows" => 0,
-        // A confirmation lists all that it brings back.
-        "confirmed" => usize::MAX,
-        "listed" | "suspended" | "other_incident" | "changed" | "distrusted" | "closed" | "lacks_list" => {
-            NAMES_TO_CHECK
-        }
-        "still_open" if effect.subject == "block" => NAMES_TO_CHECK,
-        _ if effect.subject == "certificate" => 0,
-        _ => NAMES_SHOWN,
-    };
-    // The name of an adopted certificate may have line breaks, and a dry run does not escape them as `Terminal::report`
-    // does.
-    let names: Vec<_> = effect.names.iter().take(shown).map(|name| certus_pki::escape::line(name)).collect();
-    match (effect.count, names.len()) {
-        (0, _) => effect.text.clone(),
-        (count, 0) => format!("{} ({})", effect.text, thousands(count)),
-        (_, len) if len == effect.names.len() => format!("{} ({})", effect.text, names.join(", ")),
-        (count, _) => {
-            format!("{} ({}, … {} in all; --json has more)", effect.text, names.join(", "), thousands(count))
-        }
-    }
+/// Returns the effects as a dry run words them.
+fn hypothetical(effects: &[EffectReport]) -> Vec<EffectReport> {
+    effects.iter().map(|effect| EffectReport { text: would(&effect.text), ..effect.clone() }).collect()
+}
+
+/// Returns false for the managers' own renewals, which ask nothing of the operator. JSON has them.
+fn is_shown(effect: &EffectReport) -> bool {
+    effect.subject != "manager_port" || matches!(&effect.outcome[..], "revoked" | "listed")
 }

@@ -79,8 +79,8 @@ struct OfflineData {
 pub(crate) fn note_lists(context: &Context, behind: &[String], removed: &[String]) {
     if !behind.is_empty() {
         context.terminal.note(&format!(
-            "only {} can sign the revocation list that names this certificate, and it or its PKCS#11 token does not answer: nginx and other \
-             programs that read such lists accept it until then",
+            "nginx and other applications that read CRLs still accept this certificate. Only {} can sign its CRL, and that manager or \
+             its HSM does not answer",
             behind.join(", ")
         ));
     }
@@ -92,10 +92,10 @@ pub(crate) fn note_lists(context: &Context, behind: &[String], removed: &[String
 /// Returns the note that the CRL of a removed manager's issuer is final.
 pub(crate) fn final_list(manager: &str) -> String {
     format!(
-        "{manager} was removed or lacks a key, so the revocation list of its retiring issuer cannot grow: nginx and other programs \
-         that read such lists accept what was revoked since, until it expires. Nodes and OCSP know the revocation. If the key is in a \
-         PKCS#11 token that is only away, connect that, and the list follows. If a restore has lost the key, this ends the issuer: certus approve --restored --distrust {manager}. If the token is lost, or the manager was removed and has not joined again, \
-         this does, with much else that --dry-run shows: certus manager remove {manager} --compromised"
+        "the CRL of an intermediate CA of {manager} can no longer be updated, because that manager was removed or lacks the key. Nodes \
+         and OCSP know the revocation, but nginx and other applications that read CRLs accept the certificate until it expires. If the key \
+         is in an HSM, reconnect the HSM. If a restore has lost the key, distrust the intermediate CA: certus approve --restored --distrust {manager}. \
+         If the HSM is lost, or the manager was removed and has not joined again (try --dry-run first): certus manager remove {manager} --compromised"
     )
 }
 
@@ -132,7 +132,7 @@ pub(crate) async fn wait(
         let left = timeout.saturating_sub(start.elapsed()).min(WAIT_STEP);
         let reply = managers.enforcement(epoch, left).await.map_err(|why| {
             let done = format!("the change is made (revision {}), and which nodes enforce it is unknown", epoch.revision);
-            why.after(done, "do not repeat it: `certus cluster status` names the nodes that are behind, and any steps left")
+            why.after(done, "do not repeat it: `certus cluster status` names the nodes that are behind, and any open tasks")
         })?;
         if reply.pending.is_empty() || start.elapsed() >= timeout {
             return Ok(reply);
@@ -149,7 +149,7 @@ pub(crate) fn enforced(reply: &v1::EnforcementReply, now: UnixTime) -> String {
     let mut lines = vec![match reply.connected {
         0 => "enforced  by the manager; no other node is connected".to_owned(),
         _ => format!(
-            "enforced  {} of {}{took}{except}",
+            "enforced  by {} of {}{took}{except}",
             reply.enforced,
             count(reply.connected.into(), "connected node")
         ),
@@ -159,7 +159,7 @@ pub(crate) fn enforced(reply: &v1::EnforcementReply, now: UnixTime) -> String {
             .cut_after_us
             .map_or_else(String::new, |after| format!(" after {}", format::duration(after.into())));
         let cut = count(reply.cut.into(), "live connection");
-        lines.push(format!("cut       {cut}{after}, counting those to managers"));
+        lines.push(format!("          they terminated {cut}{after}, including those to managers"));
     }
     for (label, why) in limits.iter().take(GAPS_SHOWN) {
         lines.push(format!("{label:<9} {}", why.message));
@@ -178,7 +178,7 @@ pub(crate) fn enforced(reply: &v1::EnforcementReply, now: UnixTime) -> String {
         (silent, "connected, but has not confirmed the change yet"),
         (
             moving,
-            "a manager is gone or silent, and it has not connected to another one: it may still run without the change",
+            "its manager is unreachable, and it has not connected to another one, so it may not know of the change",
         ),
     ];
     for (nodes, why) in why.iter().filter(|(nodes, _)| !nodes.is_empty()) {

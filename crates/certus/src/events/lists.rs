@@ -8,7 +8,7 @@ use certus_wire::v1;
 use crate::context::Context;
 
 /// The state of a root that waits.
-pub(crate) const HELD: &str = "signs once other programs have loaded its revocation list";
+pub(crate) const HELD: &str = "signs once applications have loaded its CRL";
 /// How long a command without `--timeout` waits. The managers go on without it.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(500);
@@ -32,7 +32,7 @@ pub(crate) async fn wait_for_issuers(context: &Context, managers: &ManagerClient
     let outstanding = status.filter(has_new).and_then(|status| status.outstanding);
     if let Some(programs) = outstanding.and_then(|outstanding| listed(&outstanding.programs_away?)) {
         context.terminal.note(&format!(
-            "if these programs check revocation lists, they refuse certificates of the new issuers until their workers are back: {programs}"
+            "if these applications check CRLs, they refuse certificates of the new intermediate CAs until their workers reconnect: {programs}"
         ));
     }
 }
@@ -52,15 +52,15 @@ async fn wait(
             return Some(status);
         }
         let programs = awaited(&status)
-            .map_or_else(|| "other programs".to_owned(), |workers| format!("programs on {workers}"));
+            .map_or_else(|| "applications".to_owned(), |workers| format!("applications on {workers}"));
         if since.elapsed() >= timeout {
             context.terminal.note(&format!(
-                "{programs} have not loaded the new revocation lists yet; the change takes effect by itself once they have: certus cluster status"
+                "{programs} have not loaded the new CRLs yet; the change takes effect by itself once they have: certus cluster status"
             ));
             return Some(status);
         }
         if !std::mem::replace(&mut has_told, true) && !context.terminal.json() {
-            context.terminal.info("waiting until other programs have loaded the new revocation lists");
+            context.terminal.info("waiting until applications have loaded the new CRLs");
         }
         tokio::time::sleep(POLL).await;
     }

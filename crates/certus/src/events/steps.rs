@@ -51,7 +51,7 @@ pub(crate) fn lines(steps: &[v1::Step], width: usize) -> String {
     if steps.is_empty() {
         return String::new();
     }
-    let left = count(steps.len() as u64, "step");
+    let left = count(steps.len() as u64, "task");
     let mut text = format!("\n{:<width$} {left}{}, in this order:", "to do", steps::causes(steps));
     for (number, step) in (1..).zip(steps) {
         text += &format!("\n{number:>width$}. {}: {}", step.name, step.text);
@@ -74,7 +74,7 @@ pub(crate) fn after(effects: &[EffectReport], checklist: &v1::Checklist) -> Stri
     }
     effects::lines_with(&effects, "also")
         + &lines(&checklist.steps, LABEL)
-        + "\n          certus cluster status shows these steps until they are done"
+        + "\n          certus cluster status shows these tasks until they are done"
 }
 
 const LABEL: usize = 9;

@@ -5,3 +5,4 @@ mod json;
 mod manual;
 mod metrics;
 mod static_checks;
+mod transcripts;

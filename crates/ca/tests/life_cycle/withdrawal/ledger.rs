@@ -56,7 +56,7 @@ impl Ledger {
                 _ => continue,
             };
             for name in &effect.names {
-                self.out.entry(format!("{} {name}", effect.subject.names().0)).or_default().insert(cause);
+                self.out.entry(format!("{} {name}", effect.subject.name())).or_default().insert(cause);
             }
         }
     }

@@ -29,7 +29,7 @@ struct ListEnd {
     nodes: u64,
 }
 
-const HEADINGS: &[&str] = &["NODE", "ROLE", "SERIAL", "EXPIRES", "RENEWS", "STATE"];
+const HEADINGS: &[&str] = &["NAME", "ROLE", "SERIAL", "EXPIRES", "RENEWS", "STATE"];
 
 pub(crate) async fn run(context: &Context, list: List) -> Result<Exit, Diagnostic> {
     if context.is_offline(&list.ca_args) {
@@ -137,7 +137,7 @@ fn footer(list: &List, shown: u64, of_services: u64, rest: &ListEnd) -> String {
     let last = match of_services {
         _ if !selection(list).has_nodes() => count(of_services, "certificate"),
         0 => last,
-        _ => format!("{last}, and {} of services", thousands(of_services)),
+        _ => format!("{last}, and {} of applications", thousands(of_services)),
     };
     match &rest.next {
         Some(next) => format!("{last}\nmore      --after {next}"),

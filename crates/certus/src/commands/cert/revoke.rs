@@ -45,7 +45,7 @@ struct Report<'a> {
 fn with_lost_token(error: Diagnostic) -> Diagnostic {
     match error.code {
         error_code::UNKNOWN_TOKEN => error.hint(
-            "certus token list. If a restore has lost it, revoke its holders by their ids; or repeat this after \
+            "certus token list. If a restore has lost it, revoke its nodes by their ids; or repeat this after \
              `certus approve --restored` has recorded one of its workers",
         ),
         _ => error,
@@ -102,13 +102,7 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
     let text = || {
         let what = reply.node.as_deref().map_or_else(|| object.clone(), format::short_node);
         let certs = count(serials.len() as u64, "certificate");
-        let mut text = format!("revoked   {what}   {certs}   revision {}", epoch.revision);
-        if reply.tokens > 0 {
-            text += &format!(
-                "\nvoided    {} that admitted it, named it, or that it created",
-                count(reply.tokens.into(), "token")
-            );
-        }
+        let mut text = format!("revoked   {what}   {certs}");
         if !still_valid.is_empty() {
             text += &same_name::lines(&still_valid, now);
         }
@@ -137,7 +131,7 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
     {
         let command = format!("cluster operators remove {} --compromised", format::short_node(operator));
         context.terminal.note(&format!(
-            "only another admin can withdraw what a thief has made with this key: {}",
+            "only another admin can revoke what an attacker has created with this key: {}",
             context.next_command(&command)
         ));
     }
@@ -161,9 +155,9 @@ fn chain_in_file(object: &str) -> Result<Option<Vec<Certificate>>, Diagnostic> {
 /// Names the holders that the options select.
 pub(super) fn selected(selection: &Selection) -> String {
     match (&selection.token, &selection.account) {
-        (Some(token), _) => format!("all of token {token}"),
-        (_, Some(account)) => format!("all of account {account}"),
-        _ => "all services".to_owned(),
+        (Some(token), _) => format!("everything issued with token {token}"),
+        (_, Some(account)) => format!("everything issued to ACME account {account}"),
+        _ => "all application certificates".to_owned(),
     }
 }
 

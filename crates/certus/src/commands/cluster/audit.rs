@@ -45,8 +45,11 @@ pub(crate) async fn run(context: &Context, audit: ClusterAudit) -> Result<Exit, 
     // With a filter, the newest matches may be anywhere: read all, and keep the newest.
     let is_filtered = audit.node.is_some() || audit.event.is_some() || audit.refused || audit.since.is_some();
     let since = audit.since.map(|since| format::now().minus(since).secs());
+    // A new cluster enables some thirty features, which would hide what people did.
+    let shows_features = audit.all || audit.event.is_some() || context.terminal.json();
     let is_wanted = |entry: &v1::AuditEntry| {
-        audit.node.as_ref().is_none_or(|name| concerns(entry, name))
+        (shows_features || entry.event != "feature_used")
+            && audit.node.as_ref().is_none_or(|name| concerns(entry, name))
             && audit.event.as_ref().is_none_or(|event| entry.event == event.replace([' ', '-'], "_"))
             && (!audit.refused || entry.refused.is_some())
             && since.is_none_or(|since| entry.at >= since)

@@ -6,7 +6,9 @@ mod outstanding;
 mod programs;
 mod rotation;
 
-use certus_pki::{Diagnostic, Lifetime, UnixTime, error_code};
+use std::cmp::Reverse;
+
+use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 
@@ -14,7 +16,7 @@ use crate::commands::approve::restored::RestoreData;
 use crate::commands::cluster::autolock::plaintext_managers;
 use crate::commands::cluster::company::{self, CompanyData};
 use crate::commands::cluster::policy::webhook::{self, WebhookData};
-use crate::commands::cluster::policy::{SettingsData, settings_text};
+use crate::commands::cluster::policy::SettingsData;
 use crate::context::{Context, login_url};
 use crate::events::enforcement::{GAPS_SHOWN, GapData, away, details};
 use crate::events::steps::{self, StepData};
@@ -188,6 +190,8 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     let epoch = status.epoch.unwrap_or_default();
     let mut lines = Vec::new();
     let mut line = |label: &str, value: String| lines.push(format!("{label:<10} {value}"));
+    let (label, value) = verdict(status);
+    line(label, value);
     let founded = format::at(status.founded_at);
     line("cluster", format!("{}, created {} ({})", status.cluster, founded.relative_to(now), founded.date()));
     if let Some(why) = &status.undecided {
@@ -219,19 +223,16 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         line(label, value);
     }
     if let Some(adopted) = &status.adopted {
-        line("adopted CA", format!("{}: certus cert list --adopted", authority(adopted, now)));
+        line("imported", format!("{}: certus cert list --adopted", authority(adopted, now)));
     }
-    for issuer in status.issuers.iter().filter(|issuer| outstanding::is_signing(status, issuer)) {
-        line("issuer", authority(issuer, now));
+    for value in keys::intermediates(status, now) {
+        line("CA", value);
     }
     for value in outstanding::retiring(status, now) {
         line("retiring", value);
     }
-    for (label, value) in status.settings.iter().flat_map(settings_text) {
-        line(label, value);
-    }
     if let Some((kind, why)) = bare_ids(status) {
-        line(if kind == Kind::SubjectUnsafe { "alert" } else { "" }, why.message);
+        line(if kind == Kind::SubjectUnsafe { "alert" } else { "subject" }, why.message);
         for (label, value) in why.facts {
             line("", format!("{label}: {value}"));
         }
@@ -243,30 +244,16 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     for manager in &status.managers {
         line("manager", format!("{manager}   {}", manager_text(status, manager, now)));
     }
-    let lifetime = Lifetime::from_secs(status.leaf_lifetime_secs);
-    line(
-        "nodes",
-        format!(
-            "{} including operators, {} connected, certificates of {lifetime}",
-            status.nodes,
-            status.connected_count.max(status.connected.len() as u64)
-        ),
-    );
-    let generation = match epoch.generation {
-        0 => String::new(),
-        generation => format!("generation {generation}, "),
-    };
-    line("revision", format!("{generation}{}, clock {now}", epoch.revision));
+    let connected = status.connected_count.max(status.connected.len() as u64);
+    line("nodes", format!("{} with operators; workers connected: {connected}", status.nodes));
     let behind: Vec<String> = status
         .connected
         .iter()
         .filter(|node| certus_wire::epoch(node.enforced.as_ref()) < certus_wire::epoch(Some(&epoch)))
-        .map(|node| {
-            format!("{} (at {})", format::short_node(&node.node), node.enforced.unwrap_or_default().revision)
-        })
+        .map(|node| format::short_node(&node.node))
         .collect();
     if !behind.is_empty() {
-        line("behind", behind.join(", "));
+        line("behind", format!("{}: the latest change is not enforced there yet", behind.join(", ")));
     }
     if let Some([nodes, remedy]) = ahead(&status.connected, epoch.generation) {
         line("alert", nodes);
@@ -313,7 +300,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         let more = status.offline.len().saturating_sub(NAMED_MAX);
         let more =
             if more > 0 { format!(" and {more} more: certus node list --offline") } else { String::new() };
-        line("away", format!("{}{more}", named.collect::<Vec<_>>().join(", ")));
+        line("offline", format!("{}{more}", named.collect::<Vec<_>>().join(", ")));
     }
     if let Some(text) = alarms::missed_rotation(status) {
         line("alert", text);
@@ -324,7 +311,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     }
     let are_services_late = !of_kinds(status, &[Kind::ServiceExpired, Kind::ServicesOverdue]).is_empty();
     if status.overdue.is_empty() && !are_services_late && !alarms::nobody_issues(status) {
-        line("renewals", format!("all in time ({})", count(status.nodes, "node")));
+        line("renewals", "none overdue".to_owned());
     }
     for (label, value) in status.outstanding.iter().flat_map(outstanding::text) {
         line(label, value);
@@ -342,7 +329,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         line("copied", format!("{node}   used by two machines, {from}: stop the copy"));
     }
     match status.last_backup_at {
-        Some(0) => line("backup", "none on record: certus cluster backup FILE".to_owned()),
+        Some(0) => line("backup", "none yet: certus cluster backup FILE".to_owned()),
         Some(at) => {
             line("backup", format!("{} ({})", format::at(at).relative_to(now), format::at(at).date()))
         }
@@ -356,7 +343,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         line(
             "unknown",
             format!(
-                "{certs} in use but not on record: certus cert list --unknown, certus approve --restored"
+                "{certs} in use but not in the database: certus cert list --unknown, certus approve --restored"
             ),
         );
     }
@@ -372,7 +359,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         for (label, why) in alerts
             .map(|why| ("alert", why))
             .chain(restore::held_admins(state).filter(|_| !state.is_pending).map(|why| ("held", why)))
-            .chain(state.former.iter().map(|one| ("former", restore::former(one))))
+            .chain(state.former.iter().map(|one| ("previous", restore::former(one))))
         {
             line(label, why.message);
             line("", why.hint.unwrap_or_default());
@@ -387,6 +374,17 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         );
     }
     lines.join("\n")
+}
+
+/// Returns the first line: whether anything needs attention.
+fn verdict(status: &v1::ClusterStatus) -> (&'static str, String) {
+    let alarms = alarms::of(status);
+    let worst = alarms.iter().filter(|alarm| alarm.severity > Severity::Notice).min_by_key(|alarm| Reverse(alarm.severity));
+    match (worst, certus_client::view::steps::of(status).len() as u64) {
+        (Some(alarm), _) => (alarm.severity.name(), alarm.diagnostic.message.clone()),
+        (None, 0) => ("healthy", "no warnings".to_owned()),
+        (None, tasks) => ("healthy", format!("no warnings, and {} below", count(tasks, "open task"))),
+    }
 }
 
 fn of_kinds(status: &v1::ClusterStatus, kinds: &[Kind]) -> Vec<Alarm> {
@@ -424,13 +422,13 @@ fn root_text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static str, St
     for left in &state.unconfirmed {
         let manager = format::short_node(&left.node);
         let diagnostic = match (left.answers, left.heard.map(format::at)) {
-            (true, _) => format!("{manager} has not confirmed yet that it deleted its data key"),
+            (true, _) => format!("{manager} has not confirmed yet that it deleted its copy of the root key"),
             (false, Some(heard)) => format!(
-                "{manager} may still have the data key on its disk: it does not answer, last contact {}",
+                "{manager} may still have the root key on its disk: it does not answer, last contact {}",
                 heard.relative_to(now)
             ),
             (false, None) => {
-                format!("{manager} may still have the data key on its disk: it does not answer")
+                format!("{manager} may still have the root key on its disk: it does not answer")
             }
         };
         lines.push(("root key", diagnostic));

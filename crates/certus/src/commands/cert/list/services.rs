@@ -63,11 +63,16 @@ fn row(service: &v1::ServiceCert, now: UnixTime) -> Vec<String> {
         }
         state => state.text(&cert, now),
     };
-    let mut row = vec![format::service_name(service), "service".to_owned()];
+    let kind = match service {
+        _ if is_manual => "manual",
+        _ if !service.account.is_empty() => "acme",
+        _ => "application",
+    };
+    let mut row = vec![format::service_name(service), kind.to_owned()];
     // Serial, expiry and renewal are as for nodes.
     row.extend(super::row(&cert, now).into_iter().skip(2).take(3));
     if let Some(renews) = row.last_mut().filter(|_| is_manual || !service.pod.is_empty()) {
-        if is_manual { "by hand" } else { "by kubelet" }.clone_into(renews);
+        if is_manual { "manually" } else { "by kubelet" }.clone_into(renews);
     }
     row.push(format!("{state}; {}", format::service_holder(service)));
     row

@@ -1,5 +1,6 @@
 //! The places of the cluster's keys in `certus cluster status`.
 
+use certus_pki::UnixTime;
 use certus_wire::v1;
 use serde::Serialize;
 
@@ -46,18 +47,37 @@ impl KeysData {
     }
 }
 
+/// Formats the intermediate CAs that sign, each with its purpose. A manager's further ones wait for their turn.
+pub(super) fn intermediates(status: &v1::ClusterStatus, now: UnixTime) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (purpose, all) in [("nodes", &status.issuers), ("applications", &status.issuers_for_services)] {
+        let signing = all.iter().filter(|issuer| super::outstanding::is_signing(status, issuer));
+        let mut signing: Vec<_> = signing
+            .map(|issuer| (issuer.subject.split(",serialNumber=").next().unwrap_or_default(), issuer))
+            .collect();
+        signing.sort_by_key(|(name, issuer)| (*name, issuer.not_after));
+        for (place, (name, issuer)) in signing.iter().enumerate() {
+            let spare = if signing[..place].iter().any(|(other, _)| other == name) { "spare " } else { "" };
+            let (key, end) = (format::short_hash(&issuer.key_hash), format::at(issuer.not_after));
+            let end = format!("{} ({})", end.date(), end.relative_to(now));
+            lines.push(format!("{key}   {name}: {spare}intermediate for {purpose}, until {end}"));
+        }
+    }
+    lines
+}
+
 /// Formats the places as labels and values. A cluster without tokens needs one line.
 pub(super) fn text(state: &v1::RootState) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
     if !state.former_key_uri.is_empty() {
         lines.push((
-            "former key",
-            format!("{}: keep its token until the rotation is finished", state.former_key_uri),
+            "old key",
+            format!("{}: keep its HSM until the rotation is finished", state.former_key_uri),
         ));
     }
     let is_plain = |keys: &v1::ManagerKeys| keys.issuers.iter().all(|key| key.uri.is_empty());
     if state.key_uri.is_empty() && state.lock_unknown.is_empty() && state.keys.iter().all(is_plain) {
-        let which = if state.offline { "issuers" } else { "root and issuers" };
+        let which = if state.offline { "intermediate CAs" } else { "root and intermediate CAs" };
         lines.push(("keys", format!("{which}: in the managers' files")));
         return lines;
     }
@@ -76,22 +96,22 @@ pub(super) fn text(state: &v1::RootState) -> Vec<(&'static str, String)> {
     for keys in &state.keys {
         let manager = format::short_node(&keys.node);
         if is_plain(keys) {
-            lines.push(("issuer key", format!("{manager}: in its files")));
+            lines.push(("CA key", format!("{manager}: in its files")));
             continue;
         }
         for key in &keys.issuers {
             let place = if key.uri.is_empty() { "in its files" } else { &key.uri };
             let note = match (key.retiring, key.lists_frozen) {
-                (_, true) => "; retiring, and its list cannot grow while its token is away",
-                (true, false) => "; retiring, signs only lists",
+                (_, true) => "; retiring, and its CRL cannot be updated while its HSM is unreachable",
+                (true, false) => "; retiring, signs only CRLs",
                 (false, false) => "",
             };
             lines.push((
-                "issuer key",
+                "CA key",
                 format!(
                     "{manager}: {place}   {}, for {}{note}",
                     format::short_hash(&key.key_hash),
-                    purpose(key)
+                    if key.for_services { "applications" } else { "nodes" }
                 ),
             ));
         }

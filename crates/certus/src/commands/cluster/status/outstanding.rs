@@ -97,7 +97,7 @@ pub(super) fn retiring(status: &v1::ClusterStatus, now: UnixTime) -> impl Iterat
             manager => format::short_node(manager),
         };
         let until = format::at(issuers.until);
-        format!("issuers of {manager}, until {} ({})", until.date(), until.relative_to(now))
+        format!("intermediate CAs of {manager}, until {} ({})", until.date(), until.relative_to(now))
     })
 }
 
@@ -114,27 +114,27 @@ pub(super) fn text(outstanding: &v1::Outstanding) -> Vec<(&'static str, String)>
             "rotation",
             &outstanding.finish_waits_for,
             "certificate",
-            "below the former root",
-            "the rotation finishes once they are replaced. Revoke a replaced one by hand, and one that nothing uses: certus cert revoke SERIAL (certus cert list --services)",
+            "below the previous root",
+            "the rotation waits until they are replaced. Revoke each that is unused, or manually issued and replaced: certus cert revoke SERIAL (certus cert list --services)",
         ),
         line(
-            "lists",
+            "CRLs",
             &outstanding.lists_awaited,
             "worker",
-            "whose programs have not loaded the revocation list of a new issuer or root",
-            "if that lasts, mend the programs that fail there",
+            "whose applications have not loaded the CRL of a new CA",
+            "if that lasts, fix the `certificates` entries that fail there",
         ),
         line(
-            "lists",
+            "CRLs",
             &outstanding.adopted_lists_due,
-            "adopted CA",
-            "without a good list",
+            "imported CA",
+            "without a current CRL",
             "certus cluster crl --add FILE publishes a new one",
         ),
         line(
-            "services",
+            "overdue",
             &outstanding.overdue_services,
-            "certificate",
+            "application certificate",
             "not renewed in time",
             "certus cert list --services --all",
         ),
@@ -142,21 +142,21 @@ pub(super) fn text(outstanding: &v1::Outstanding) -> Vec<(&'static str, String)>
             "suspended",
             &outstanding.suspended_accounts,
             "ACME account",
-            "without new certificates",
+            "that cannot get certificates",
             "certus acme confirm",
         ),
         line(
             "suspended",
             &outstanding.suspended_rules,
             "workload rule",
-            "without new certificates",
+            "that cannot get certificates",
             "certus workload list",
         ),
         line(
             "suspended",
             &outstanding.suspended_admission_rules,
-            "admission rule",
-            "by which nobody joins or renews",
+            "join rule",
+            "by which nobody can join or renew",
             "certus admit list",
         ),
         line("waiting", &outstanding.approvals, "request", "for approval", "certus approve"),

@@ -52,7 +52,7 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
         let why = failure.why.clone().unwrap_or_default();
         let node = format::short_node(&failure.node);
         let since = format::at(failure.since).relative_to(now);
-        lines.push(("program", format!("{node}   {}: {} (first {since})", failure.name, why.message)));
+        lines.push(("delivery", format!("{node}   {}: {} (first {since})", failure.name, why.message)));
         lines.extend(
             why.facts.iter().map(|fact| ("", format!("{}: {}", shown_label(&fact.label), fact.value))),
         );
@@ -60,7 +60,7 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
     }
     let unnamed = status.programs_failing.saturating_sub(status.program_failures.len() as u64);
     lines.extend(
-        (unnamed > 0).then(|| ("program", format!("{unnamed} more fail: see the logs of the workers"))),
+        (unnamed > 0).then(|| ("delivery", format!("{unnamed} more fail: see the logs of the workers"))),
     );
     let Some(outstanding) = status.outstanding.as_ref().filter(|outstanding| outstanding.due_by_hand > 0)
     else {
@@ -77,7 +77,7 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
                 if now <= end && retiring.any(|key| cert.id.as_ref().is_some_and(|id| id.issuer == *key)) =>
             {
                 format!(
-                    "is below a retiring issuer, whose list may not take its revocation; it expires {}",
+                    "is below a retiring intermediate CA, whose CRL may miss a later revocation; it expires {}",
                     end.date()
                 )
             }
@@ -89,7 +89,7 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
             ),
         };
         lines.push((
-            "by hand",
+            "manual",
             format!(
                 "{}   {state}; {}, serial {serial}",
                 format::service_name(cert),
@@ -100,7 +100,7 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
     let unnamed = outstanding.due_by_hand.saturating_sub(outstanding.first_due_by_hand.len() as u64);
     lines.extend(
         (unnamed > 0)
-            .then(|| ("by hand", format!("{unnamed} more: certus cert list --services --expiring 30d"))),
+            .then(|| ("manual", format!("{unnamed} more: certus cert list --services --expiring 30d"))),
     );
     lines.push(("", "issue each again with `cert sign --cluster` or `cert issue --cluster`, with the same names and type of key. If it is not needed: certus cert revoke SERIAL".to_owned()));
     lines

@@ -78,9 +78,9 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
         let key = format::short_hash(&former.key_hash);
         let end = format::at(rotation.finish_at);
         let until = match end > now {
-            _ if is_awaited => "the company has signed the new root".to_owned(),
+            _ if is_awaited => "the external CA has signed the new root".to_owned(),
             true => format!("{} ({})", end.date(), end.relative_to(now)),
-            false => "no service or pod needs it".to_owned(),
+            false => "no application or pod needs it".to_owned(),
         };
         let following = rotation.following;
         let all = rotation.following + rotation.behind;
@@ -107,17 +107,17 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
     );
     lines
         .extend(named(rotation.nodes_behind.iter().filter(|node| node.files), 0).map(|nodes| {
-            ("old root", format!("not replaced yet in the files of other programs at {nodes}"))
+            ("old root", format!("not replaced yet in the files of applications at {nodes}"))
         }));
     if let Some(until) = rotation.old_files_until.map(format::at).filter(|until| *until > now) {
         let roots = format!("`{}`", rotation.old_files_roots.join("` or `"));
         let until = match is_awaited || company == Some("through_former_root") {
-            true => "the company has signed the new root".to_owned(),
+            true => "the external CA has signed the new root".to_owned(),
             false => until.date(),
         };
         lines.push((
-            "old files",
-            format!("other programs that have only {roots} accept the cluster until {until}"),
+            "old root",
+            format!("applications that trust only {roots} accept the cluster until {until}"),
         ));
     }
     lines
@@ -179,7 +179,7 @@ mod tests {
                 rotation.old_files_until = Some(NOW.secs() + days * DAY);
             })
         };
-        let text = "old files|other programs that have only `prod root` accept the cluster until 2027-01-25";
+        let text = "old root|applications that trust only `prod root` accept the cluster until 2027-01-25";
         assert_eq!(until(10), text);
         assert_eq!(until(-1), "");
     }
