@@ -110,7 +110,7 @@ impl Eab {
         let unauthorized = |detail: &str| Problem::new(ProblemKind::Unauthorized, detail);
         if !self.jws.is_signed_with(secret) {
             return Err(unauthorized(
-                "the external account binding is not signed with the HMAC key of its key id (HS256, HS384 or HS512), or that token was closed after a compromise",
+                "the external account binding is not signed with the HMAC key of its key id (HS256, HS384 or HS512), or those EAB credentials were revoked after a compromise",
             ));
         }
         let payload: Option<Value> = serde_json::from_slice(self.jws.payload()).ok();
@@ -251,7 +251,7 @@ pub fn csr(payload: &Map<String, Value>, names: &[San]) -> Result<(PublicKey, Ve
             AltName::Dns(name) => requested.push(San::Dns(name.clone())),
             AltName::Ip(ip) => requested.push(San::Ip(*ip)),
             AltName::Email(_) | AltName::Uri(_) => {
-                return Err(bad(format!("a service has no name like {name}")));
+                return Err(bad(format!("an application certificate cannot have a name like {name}")));
             }
         }
     }

@@ -54,8 +54,9 @@ impl SecretUrl {
 
 /// Returns the problem for a URL that is not that of a token.
 pub fn refusal() -> Problem {
-    let detail = "this directory URL admits no new account: it is mistyped, or its token was closed after a \
-                  compromise. A new URL comes from `certus token create --service --secret-url --san NAME`";
+    let detail = "this directory URL cannot create an account: it is mistyped, or its token was revoked \
+                  after a compromise. A new URL comes from `certus token create --service --secret-url --san \
+                  NAME`";
     Problem::new(ProblemKind::Unauthorized, detail)
 }
 

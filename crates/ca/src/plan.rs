@@ -156,7 +156,7 @@ pub(crate) fn join(
     if token.replace && read::handed_over_to(view, &token.token)?.is_some() {
         return Err(Refusal::out_of_bounds(
             "use of this token",
-            "a join of its subject by a rule",
+            "a join by its subject through a join rule",
             "its secret",
         )
         .into());

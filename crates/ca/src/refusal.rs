@@ -59,7 +59,7 @@ pub enum Refusal {
         at: UnixTime,
     },
     /// The token is for another role.
-    #[error("the token admits a {expected}, not a {actual}")]
+    #[error("the token is for a {expected}, not a {actual}")]
     TokenWrongRole {
         /// The role of the token.
         expected: Role,
@@ -67,7 +67,7 @@ pub enum Refusal {
         actual: Role,
     },
     /// The token is for another id.
-    #[error("the token admits {expected} only")]
+    #[error("the token is for {expected} only")]
     TokenWrongId {
         /// The id of the token.
         expected: NodeId,
@@ -116,7 +116,9 @@ pub enum Refusal {
         why: RenewalDenied,
     },
     /// The issuers' lifetime is too short for that of the leaf certificates.
-    #[error("an issuer must live {ISSUER_OVER_LEAF} times as long as its leaves")]
+    #[error(
+        "an intermediate CA must live {ISSUER_OVER_LEAF} times as long as the certificates that it signs"
+    )]
     IssuerTooShort {
         /// The issuers' lifetime.
         issuer_lifetime: Lifetime,
@@ -134,13 +136,13 @@ pub enum Refusal {
         signed_ends: UnixTime,
     },
     /// The issuer is not an active issuer of the cluster.
-    #[error("the certificate's issuer is not an active issuer of the cluster")]
+    #[error("the certificate was not signed by an active intermediate CA of the cluster")]
     IssuerNotActive {
         /// The key identifier in the certificate, in hexadecimal digits.
         actual: String,
     },
     /// The pinned root is not an active root of the cluster.
-    #[error("a token can only pin an active root")]
+    #[error("a token can only contain the fingerprint of an active root")]
     RootNotActive {
         /// The pinned key.
         actual: Sha256,
@@ -232,7 +234,7 @@ pub enum Refusal {
         root: Sha256,
     },
     /// A rotation of the root is not in the state that the command needs.
-    #[error("the root's rotation is in another state")]
+    #[error("the root rotation is not in the state that this needs")]
     RotationState {
         /// The needed state.
         expected: String,
@@ -240,7 +242,7 @@ pub enum Refusal {
         actual: String,
     },
     /// A name is outside the constraints of the company that has signed the root.
-    #[error("the name constraints of the company's CA exclude {name}")]
+    #[error("the name constraints of the external CA exclude {name}")]
     OutsideCompany {
         /// The name.
         name: String,
@@ -433,17 +435,17 @@ impl Refusal {
                 let needed = u64::from(leaf_lifetime.secs()) * u64::from(ISSUER_OVER_LEAF);
                 let needed = u32::try_from(needed)
                     .map_or_else(|_| format!("{needed}s"), |secs| Lifetime::from_secs(secs).to_string());
-                new.compared(format!("an issuer lifetime of at least {needed}"), issuer_lifetime)
+                new.compared(format!("an intermediate CA lifetime of at least {needed}"), issuer_lifetime)
                     .fact("leaf lifetime", leaf_lifetime)
                     .hint(format!("choose a shorter lifetime, or give `cluster init` or `cluster set` --issuer-lifetime {needed}"))
             }
             Refusal::SignerExpiresFirst { signer, signer_ends, signed_ends } => new
                 .fact(&format!("{signer} expires"), signer_ends)
                 .fact("certificate would expire", signed_ends)
-                .hint("the manager needs a new issuer: certus cluster status shows when each one expires"),
+                .hint("the manager needs a new intermediate CA: certus cluster status shows when each one expires"),
             Refusal::IssuerNotActive { actual } => new
-                .compared("the key of an active issuer", actual)
-                .hint("certus cluster status lists the issuers"),
+                .compared("the key of an active intermediate CA", actual)
+                .hint("certus cluster status lists the intermediate CAs"),
             Refusal::RootNotActive { actual } => {
                 new.compared("an active root of the cluster", actual.short())
             }
@@ -455,12 +457,13 @@ impl Refusal {
             Refusal::AlreadyRevoked { since, .. } => new.fact("revoked", since),
             Refusal::OutOfBounds { allowed, actual, .. } => new.compared(allowed, actual),
             Refusal::OutsideCompany { name, expected } => new.compared(expected, name).hint(
-                "use another name (without a DNS name, the common name counts as one), or ask the company for wider constraints. If its programs need not accept this \
-                 certificate: certus cluster root complete FILE --allow-other-names",
+                "use another name (without a DNS name, the common name counts as one), or ask the external \
+                 CA for wider constraints. If applications that trust the external root CA need not accept \
+                 this certificate: certus cluster root complete FILE --allow-other-names",
             ),
             Refusal::RotationState { expected, actual } => new
                 .compared(expected, actual)
-                .hint("certus cluster status shows whether a rotation is under way; only such a one can be ended by --finish or --undo"),
+                .hint("certus cluster status shows whether a rotation is under way; --finish and --undo work only during a rotation"),
             Refusal::LastNode { node, what } => {
                 new.compared(format!("another active {what}"), "none").hint(format!(
                     "add another {what} first; if only a key of {} has leaked, renew its certificate, then \
@@ -475,7 +478,7 @@ impl Refusal {
             Refusal::Service(refusal) => refusal.explain(new),
 Refusal::Rule(refusal) => refusal.explain(new),
             Refusal::NotPermitted { by, .. } if by.role == Role::Client => {
-                new.hint(format!("ask an admin to do it, or for more: certus cluster operators grant {} GRANT", by.id))
+                new.hint(format!("ask an admin to do it, or to raise your permission level: certus cluster operators grant {} GRANT", by.id))
             }
             Refusal::NotPermitted { .. } => {
                 new.hint("use another identity (certus --home DIR), or get a token from an admin")
@@ -489,7 +492,7 @@ fn explain_renewal(new: Diagnostic, node: &SpiffeId, why: &RenewalDenied) -> Dia
     let command = format!("certus token create --role {} --id {} --replace", node.role, node.id);
     match why {
         RenewalDenied::NodeRevoked { at, .. } | RenewalDenied::CertRevoked { at, .. } => {
-            new.fact("revoked", at).hint(format!("to admit it again with a new key: {command}"))
+            new.fact("revoked", at).hint(format!("to enrol it again with a new key: {command}"))
         }
         RenewalDenied::CertExpired { not_after } => new.fact("expired", not_after).hint(command),
         RenewalDenied::CertOfOtherNode => new.compared(node, "a certificate of another node"),
@@ -504,7 +507,7 @@ fn explain_renewal(new: Diagnostic, node: &SpiffeId, why: &RenewalDenied) -> Dia
                 node.id
             )),
         RenewalDenied::NotOnRecord => {
-            new.compared("a certificate on record", "an unknown one").hint(format!(
+            new.compared("a certificate in the database", "an unknown one").hint(format!(
                 "certus approve --restored; or {command}, then start the node again with --token-file FILE"
             ))
         }

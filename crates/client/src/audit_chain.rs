@@ -59,7 +59,7 @@ impl Chain {
         if entry.number != self.number + 1 {
             self.fail(self.number + 1, "is missing");
         } else if !self.hash.is_empty() && entry.previous != self.hash {
-            self.fail(entry.number, "does not fit to the one before it");
+            self.fail(entry.number, "does not link to the entry before it");
         }
         self.number = entry.number;
         self.hash = entry.hash.clone();
@@ -122,7 +122,7 @@ mod tests {
             page.entries[number - 1].hash = vec![9; 32];
             broken(0, &page)
         };
-        assert_eq!(changed(1), Some((2, "does not fit to the one before it")));
+        assert_eq!(changed(1), Some((2, "does not link to the entry before it")));
         assert_eq!(changed(3), Some((3, "has another hash than when it was written")));
     }
 }

@@ -113,8 +113,8 @@ impl Home {
             Diagnostic::new(error_code::NO_IDENTITY_HERE, "this user has no identity for a cluster")
                 .compared(format!("an identity in {}", self.identity_dir().path().display()), "none")
                 .hint(
-                    "--home DIR, if it is in another directory; certus login gets one that an operator approves, \
-                     certus cluster init makes one with a new cluster",
+                    "if the identity is in another directory, add --home DIR. To get one that an operator \
+                     approves: certus login. To create a new cluster with one: certus cluster init",
                 )
         })
     }

@@ -82,7 +82,7 @@ impl ManagerClient {
             _ => (addresses.to_vec(), Vec::new()),
         };
         if managers.is_empty() {
-            let message = format!("the address of no manager of {cluster} is known");
+            let message = format!("no manager address is known for {cluster}");
             return Err(Diagnostic::new(error_code::USAGE, message)
                 .hint("add --manager HOST:PORT, or set CERTUS_MANAGER"));
         }
@@ -117,7 +117,7 @@ impl ManagerClient {
     pub async fn promote(&self, name: &str) -> CallResult<v1::PromoteManagerReply> {
         let request = v1::PromoteManagerRequest { name: name.to_owned() };
         let answer = self.api.cluster(async |mut c| c.promote_manager(request).await).await;
-        self.map_change(answer, || "run `certus manager list` to see what holds".into())
+        self.map_change(answer, || "run `certus manager list` to see whether it took effect".into())
     }
 
     /// Returns a client that avoids the manager `name`: a compromised manager could ignore an order and claim
@@ -253,7 +253,8 @@ impl ManagerClient {
     pub async fn deactivate_account(&self, id: &str) -> CallResult<()> {
         let request = v1::DeactivateAccountRequest { id: id.to_owned() };
         let answer = self.api.cluster(async |mut c| c.deactivate_account(request).await).await;
-        self.map_change(answer, || "run `certus acme accounts` to see whether it has ended".into()).map(drop)
+        self.map_change(answer, || "run `certus acme accounts` to see whether it is deactivated".into())
+            .map(drop)
     }
 
     /// Returns all tokens, page by page.
@@ -415,14 +416,14 @@ impl ManagerClient {
     /// Changes the cluster's policy.
     pub async fn set_policy(&self, policy: v1::Policy) -> CallResult<v1::Policy> {
         let answer = self.api.cluster(async |mut c| c.set_policy(policy).await).await;
-        self.map_change(answer, || "run `certus cluster set` to see what holds".into())
+        self.map_change(answer, || "run `certus cluster set` to see whether it took effect".into())
     }
 
     /// Changes what an operator may do.
     pub async fn set_grant(&self, name: &str, grant: Grant) -> CallResult<v1::SetGrantReply> {
         let request = v1::SetGrantRequest { name: name.to_owned(), grant: grant.to_string() };
         let answer = self.api.cluster(async |mut c| c.set_grant(request).await).await;
-        self.map_change(answer, || "run `certus cluster operators` to see what holds".into())
+        self.map_change(answer, || "run `certus cluster operators` to see whether it took effect".into())
     }
 
     /// Returns the address of the manager that answered last.

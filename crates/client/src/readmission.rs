@@ -10,7 +10,8 @@ pub fn readmission_hint(node: &SpiffeId) -> String {
         Role::Worker => {
             format!(
                 "certus token create --id {id} --replace, then start this node again with --token-file FILE. \
-                 With --oidc, only start it again: it needs no token, but `certus block list` must not have it"
+                 A node with --oidc needs no join token: check that `certus block list` does not show it, \
+                 and start it again"
             )
         }
         Role::Manager => format!(

@@ -19,8 +19,8 @@ pub(crate) async fn run(visit: &Visit) -> Result<Option<Page>, Diagnostic> {
     require(visit, Grant::Operate)?;
     let once = visit.get(ONCE);
     if !once.is_empty() && !visit.session.take_form(once) {
-        let why = Diagnostic::new(error_code::USAGE, "this form was sent already, and nothing more was done");
-        return Err(why.hint("begin again at the list"));
+        let why = Diagnostic::new(error_code::USAGE, "this form was already sent, so nothing more was done");
+        return Err(why.hint("start again from the list"));
     }
     let page = match visit.path.as_str() {
         "/revoke" => nodes::revoke(visit).await,
@@ -42,7 +42,7 @@ fn require(visit: &Visit, grant: Grant) -> Result<(), Diagnostic> {
     if visit.may(grant) || is_confirmed(visit) {
         return Ok(());
     }
-    let why = Diagnostic::new(error_code::PERMISSION_DENIED, "your grant does not allow this");
+    let why = Diagnostic::new(error_code::PERMISSION_DENIED, "your permission level does not allow this");
     let id = &visit.session.operator.id;
     Err(why
         .compared(grant, visit.grant)

@@ -171,7 +171,7 @@ fn line(row: &Row<'_>, route: layout::Route) -> Line {
         .failure
         .as_ref()
         .filter(|_| has_failed)
-        .map(|(why, _, by)| format!("; {} {}, says {by}", why.code, why.message));
+        .map(|(why, _, by)| format!("; {} {}, reported by {by}", why.code, why.message));
     let title = format!(
         "{} → {}: {}, {} live; reported by {}{}",
         row.caller.label,

@@ -19,7 +19,7 @@ pub(crate) const SECTIONS: [(&str, &str); 12] = [
     ("/certs", "Certificates"),
     ("/workloads", "Workloads"),
     ("/tokens", "Tokens"),
-    ("/rules", "Admission"),
+    ("/rules", "Join rules"),
     ("/accounts", "Accounts"),
     ("/waiting", "Waiting"),
     ("/audit", "Audit"),

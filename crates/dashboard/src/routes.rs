@@ -109,9 +109,9 @@ async fn answer(State(session): State<Arc<Session>>, method: Method, uri: Uri, b
 }
 
 fn outdated() -> Block {
-    let message = "this page may be outdated: no majority of the managers has confirmed it";
-    let why =
-        Diagnostic::new(error_code::QUORUM, message).hint("`certus cluster status` shows which are away");
+    let message = "this page may be outdated: no quorum of the managers has confirmed it";
+    let why = Diagnostic::new(error_code::QUORUM, message)
+        .hint("`certus cluster status` shows which are unreachable");
     Block::Messages("", vec![Message::of("warning", Tone::Warning, &why)])
 }
 

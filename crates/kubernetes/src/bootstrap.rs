@@ -155,9 +155,10 @@ impl NewPod<'_> {
         let waits = |message: String| Diagnostic::new(error_code::UNAVAILABLE, message);
         match wait {
             Wait::Token => waits("this pod waits for a token of the managers".to_owned()).hint(format!(
-                "if a majority of them runs, the leader's log has the reason. If their volumes are lost, recover the \
-                 cluster or restore a backup: docs/kubernetes-managers.md. For a new cluster, delete all volumes and the data \
-                 of the Secret: kubectl -n {namespace} patch secret {secret} --type=merge -p '{{\"data\":null}}'"
+                "if a quorum of them runs, the leader's log has the reason. If their volumes are lost, \
+                 recover the cluster or restore a backup: docs/kubernetes-managers.md. For a new cluster, \
+                 delete all volumes and the data of the Secret: kubectl -n {namespace} patch secret {secret} \
+                 --type=merge -p '{{\"data\":null}}'"
             )),
             Wait::Founder(founder) => waits(format!("this pod waits: {founder} creates the cluster"))
                 .hint(format!("kubectl -n {namespace} describe pod {founder}")),

@@ -78,8 +78,8 @@ impl Session<'_> {
         match &method {
             RuleMethod::Source(_) if end < now => match self.join(&Request::default(), &method).await {
                 Err(why) if why.code == error_code::TOKEN_USED_UP => {
-                    Err(Diagnostic::new(why.code, format!("this {expired}, and its token is used up"))
-                        .hint("put a new token into its source, or give the rule a longer --lifetime"))
+                    Err(Diagnostic::new(why.code, format!("this {expired}, and its JWT is used up"))
+                        .hint("put a new JWT into its source, or give the rule a longer --lifetime"))
                 }
                 joined => joined.map(drop),
             },

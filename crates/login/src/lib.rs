@@ -150,8 +150,8 @@ impl Session<'_> {
         former: Option<&Stored>,
     ) -> Result<(String, Joined), Diagnostic> {
         let pin = target.pin.ok_or_else(|| {
-            Diagnostic::new(error_code::USAGE, "without a pin, this could be anybody's cluster")
-                .compared("certus://HOST:PORT#PIN, or --pin HEX", "no pin")
+            Diagnostic::new(error_code::USAGE, "without a root fingerprint, the server could be any cluster")
+                .compared("certus://HOST:PORT#PIN, or --pin HEX", "no root fingerprint")
                 .hint(FIND_URL)
         })?;
         let request = ApprovalRequest {
@@ -201,7 +201,7 @@ fn default_id(former: Option<&Stored>) -> NodeId {
 /// Returns the error for an identity that the cluster has issued, and that cannot be stored.
 fn not_saved(why: Diagnostic) -> Diagnostic {
     why.after(
-        "the cluster has admitted you, and your identity is not saved",
+        "the cluster has enrolled you, but your identity could not be saved",
         "log in again, perhaps with a new token or id",
     )
 }

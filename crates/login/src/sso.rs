@@ -65,13 +65,14 @@ fn choose(mut providers: Vec<v1::Provider>, rule: Option<&str>) -> Result<Provid
             adds_usual_scopes: provider.adds_usual_scopes,
             redirects: provider.redirects.iter().filter_map(|uri| uri.parse().ok()).collect(),
         }),
-        Err(_) if rules.is_empty() => Err(why("this cluster has no rule for people")
+        Err(_) if rules.is_empty() => Err(why("this cluster has no join rule for people")
             .hint("an admin adds one: certus admit add NAME --issuer URL --client-id ID --claim NAME=VALUE")),
         Err(_) => {
-            let message = rule
-                .map_or("which rule? They have different providers or clients".to_owned(), |rule| {
-                    format!("no rule for people is called {rule}")
-                });
+            let message = rule.map_or(
+                "several join rules for people exist, with different identity providers or clients"
+                    .to_owned(),
+                |rule| format!("no join rule for people is called {rule}"),
+            );
             Err(why(&message).fact("rules", rules).hint("choose one with --sso --rule NAME"))
         }
     }

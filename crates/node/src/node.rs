@@ -383,6 +383,6 @@ fn report_cuts(registry: &Registry, metrics: &Metrics) {
     registry.on_cut(move |cut: &CutRecord| {
         metrics.cut(1);
         let why = cut.reason.explain();
-        tracing::info!(name = &*cut.name, peer = cut.peer, code = %why.code, %why, "cut a live connection");
+        tracing::info!(name = &*cut.name, peer = cut.peer, code = %why.code, %why, "terminated a live connection");
     });
 }

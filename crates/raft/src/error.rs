@@ -91,7 +91,7 @@ pub enum ProposeError {
     },
     /// The command was proposed, but this manager lost the leadership or the majority before the commit. It
     /// may be committed, now or later.
-    #[error("this manager lost the leadership or the majority: the command may or may not be committed")]
+    #[error("this manager lost the leadership or the quorum: the command may or may not be committed")]
     Unknown,
     /// The replica was shut down. The command may have been committed.
     #[error("the replica has been shut down")]
@@ -158,7 +158,7 @@ pub enum MembershipError {
     },
     /// This manager lost the leadership or the majority during the change. The change may or may not have been
     /// committed; try again.
-    #[error("this manager lost the leadership or the majority: the members may or may not have changed")]
+    #[error("this manager lost the leadership or the quorum: the members may or may not have changed")]
     Unknown,
     /// The replica was shut down.
     #[error("the replica has been shut down")]

@@ -202,7 +202,7 @@ impl Metrics {
         let registry = registry.sub_registry_with_prefix("certus");
         registry.register(
             "certificate_not_after_seconds",
-            "Expiry of the node's own certificate, its issuer and its root, Unix time",
+            "Expiry of the node's own certificate, its intermediate CA and its root, Unix time",
             n.certificate_not_after.clone(),
         );
         registry.register(
@@ -219,7 +219,7 @@ impl Metrics {
         );
         registry.register(
             "connections_cut",
-            "Open connections that were cut, for any reason: trust, time, policy or configuration",
+            "Open connections that were terminated, for any reason: trust, time, policy or configuration",
             n.connections_cut.clone(),
         );
         registry.register("connections_live", "Open TLS connections", n.connections_live.clone());
@@ -540,12 +540,12 @@ impl Sources {
         );
         each(
             "source_crl_this_update_seconds",
-            "Issue of the revocation list that is due first, Unix time",
+            "Issue of the CRL that is due first, Unix time",
             &self.crl_this_update,
         );
         each(
             "source_crl_next_update_seconds",
-            "When the first revocation list is outdated, Unix time",
+            "When the first CRL is outdated, Unix time",
             &self.crl_next_update,
         );
         each("source_reloads", "As source_generations_total, which has the right type", &self.reloads);

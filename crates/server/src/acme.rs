@@ -205,7 +205,10 @@ impl AcmeServer {
     /// Returns the client with this account URL.
     async fn client(&self, urls: &Urls, url: &str, request: &SignedRequest) -> Result<Client, Problem> {
         let unknown = || {
-            Problem::new(ProblemKind::AccountDoesNotExist, format!("{} is no account here", quotable(url)))
+            Problem::new(
+                ProblemKind::AccountDoesNotExist,
+                format!("{} is not an account of this server", quotable(url)),
+            )
         };
         let id: AccountId = urls.account_id(url).and_then(|id| id.parse().ok()).ok_or_else(unknown)?;
         match self.state().plan(|view| certus_ca::open_service_account(view, &id)).await {
@@ -255,7 +258,7 @@ fn quotable(text: &str) -> String {
 }
 
 fn not_found() -> Problem {
-    Problem::malformed("there is nothing at this URL, or it has ended").with_status(404)
+    Problem::malformed("there is nothing at this URL, or it has expired").with_status(404)
 }
 
 /// Returns the routes of the ACME server.

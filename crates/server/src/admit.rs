@@ -128,7 +128,7 @@ fn request_of(
         .iter()
         .any(|nonce| nonce.strip_prefix(NONCE_PREFIX).is_some_and(|key| key != public_key.hash().to_string()))
     {
-        return Err(Diagnostic::new(error_code::TOKEN_USED_UP, "this token is for another key")
+        return Err(Diagnostic::new(error_code::TOKEN_USED_UP, "this JWT is for another key")
             .hint("certus login --sso"));
     }
     let times = &claims.registered;
@@ -137,8 +137,8 @@ fn request_of(
             .read(|view| certus_ca::had_expired(view, issued_at, times.expires_at))
             .map_err(|error| error.explain())?
     {
-        let message = "this token had expired by the cluster's time, before that was set back";
-        return Err(Diagnostic::new(error_code::TOKEN_EXPIRED, message).hint("use a new token"));
+        let message = "this JWT expired by the cluster's time, before that time was set back";
+        return Err(Diagnostic::new(error_code::TOKEN_EXPIRED, message).hint("use a new JWT"));
     }
     let subject = candidate.rule.issuer.subject(&claims.registered.subject);
     let unnamed = || Diagnostic::new(error_code::BAD_MESSAGE, "a shared rule needs the name of the node");
@@ -180,7 +180,7 @@ fn explain(context: &ManagerContext, error: &StateError, request: &RuleRequest) 
     let mut hand_over = RuleRefusal::hand_over_hint(own, &subject.issuer, &subject.sub);
     if context.state.read(|view| certus_ca::has_lost_id(view, own, subject)).unwrap_or(false) {
         hand_over = format!(
-            "this subject has lost the id, perhaps after a theft: see `certus cluster audit --node {}` first; {hand_over}",
+            "this subject has lost the id, perhaps after a compromise: see `certus cluster audit --node {}` first; {hand_over}",
             own.id
         );
     }
@@ -191,19 +191,26 @@ fn explain(context: &ManagerContext, error: &StateError, request: &RuleRequest) 
             .is_ok_and(|known| known.is_some_and(|known| known.subject != *subject))
     };
     match error {
-        StateError::Refused(Refusal::Rule(RuleRefusal::OfAnother { .. })) if subject.issuer == RuleIssuer::Pods.as_str() => {
+        StateError::Refused(Refusal::Rule(RuleRefusal::OfAnother { .. }))
+            if subject.issuer == RuleIssuer::Pods.as_str() =>
+        {
             error.explain().hint(hand_over)
         }
-        StateError::Refused(Refusal::Rule(RuleRefusal::OfAnother { .. })) => {
-            error.explain().hint(format!("a rule with its own prefix and {{sub}} in --id gives each subject its own id. But {hand_over}"))
+        StateError::Refused(Refusal::Rule(RuleRefusal::OfAnother { .. })) => error.explain().hint(format!(
+            "a rule with its own prefix and {{sub}} in --id gives each subject its own id. Or, {hand_over}"
+        )),
+        StateError::Refused(Refusal::Rule(RuleRefusal::Blocked { node, .. }))
+            if node == own && has_other_subject() =>
+        {
+            error.explain().hint(format!("another subject had this id; {hand_over}"))
         }
-        StateError::Refused(Refusal::Rule(RuleRefusal::Blocked { node, .. })) if node == own && has_other_subject() => {
-            error.explain().hint(format!("another subject had it; {hand_over}"))
-        }
-        StateError::Refused(Refusal::Rule(RuleRefusal::Blocked { node, .. })) if node != own && node.role == Role::Worker => {
+        StateError::Refused(Refusal::Rule(RuleRefusal::Blocked { node, .. }))
+            if node != own && node.role == Role::Worker =>
+        {
             error.explain().hint(format!(
-                "no machine of its set joins meanwhile, because their tokens are alike. An operator deletes that machine, waits \
-                 until its last token has expired, and runs: certus block remove worker/{}",
+                "no machine of its scale set can join during the block, because their JWTs are alike. An \
+                 operator deletes the blocked machine, waits until its last JWT has expired, and runs: \
+                 certus block remove worker/{}",
                 node.id
             ))
         }
@@ -221,11 +228,11 @@ async fn require_gone(context: &ManagerContext, node: &SpiffeId) -> Result<(), D
         Some(false) => return Ok(()),
         Some(true) => (
             "is connected",
-            "end the old pod or worker, or let the rule give each its own id: by a claim in --id, or with --shared for a scale set",
+            "stop the old pod or worker. Or make the rule give each its own id: with a claim in --id, or with --shared for a scale set",
         ),
         None => ("may be connected to a manager that does not answer", "try again in a minute"),
     };
-    let message = format!("{} {state}, and only a worker that is gone is replaced", node.id);
+    let message = format!("{} {state}, and only a disconnected worker can be replaced", node.id);
     Err(Diagnostic::new(error_code::UNAVAILABLE, message).hint(hint))
 }
 

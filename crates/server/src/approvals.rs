@@ -207,8 +207,9 @@ pub(crate) async fn approve(
         return Err(approved_before(&found.approved_by));
     }
     if !request.key_hash.is_empty() && request.key_hash != found.key_hash {
-        let message = "another key asks for this by now";
-        return Err(Diagnostic::new(error_code::KEY_MISMATCH, message).hint("certus approve lists who waits"));
+        let message = "the request now comes from another key";
+        return Err(Diagnostic::new(error_code::KEY_MISMATCH, message)
+            .hint("certus approve lists the pending requests"));
     }
     let node = format!("{}/{}", found.role, found.id);
     let identity = identity_of(context, &found)?;
@@ -224,7 +225,7 @@ pub(crate) async fn approve(
     let planned = context.state.plan(|view| certus_ca::plan_token(view, &create)).await;
     planned.map_err(|error| error.explain())?;
     if create.grant > Grant::Read && request.key_hash.is_empty() {
-        let message = format!("the grant {} needs the key that you saw", create.grant);
+        let message = format!("the permission level {} requires the key that you saw", create.grant);
         return Err(Diagnostic::new(error_code::USAGE, message).compared("the hash of the key", "none"));
     }
     let command = match found.known {
@@ -276,12 +277,15 @@ fn find(mut waiting: Vec<v1::Waiting>, name: &str) -> Result<v1::Waiting, Diagno
         1 => Ok(waiting.remove(0)),
         0 => Err(Diagnostic::new(
             error_code::UNKNOWN_NODE,
-            format!("nobody waits for the approval of `{name}`"),
+            format!("no request from `{name}` waits for approval"),
         )
-        .hint("the request may have ended: certus approve lists who waits")),
-        _ => Err(Diagnostic::new(error_code::UNKNOWN_NODE, format!("several machines ask to be `{name}`"))
-            .fact("codes", waiting.iter().map(|one| one.code.as_str()).collect::<Vec<_>>().join(", "))
-            .hint("use the code that the machine shows")),
+        .hint("the request may have expired: certus approve lists the pending requests")),
+        _ => Err(Diagnostic::new(
+            error_code::UNKNOWN_NODE,
+            format!("several machines ask to join as `{name}`"),
+        )
+        .fact("codes", waiting.iter().map(|one| one.code.as_str()).collect::<Vec<_>>().join(", "))
+        .hint("use the code that the machine shows")),
     }
 }
 
@@ -354,7 +358,9 @@ fn token_for(
 fn id_in_use(node: &SpiffeId, has_older_key: bool) -> Diagnostic {
     let message = match has_older_key {
         true => format!("{node} has a newer key than this machine, which is a copy of it or an old backup"),
-        false => format!("another key holds {node}, and the request does not prove that key"),
+        false => {
+            format!("{node} belongs to another key, and the request does not prove possession of that key")
+        }
     };
     let id = &node.id;
     Diagnostic::new(error_code::ID_IN_USE, message).hint(match node.role {

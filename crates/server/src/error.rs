@@ -101,7 +101,7 @@ impl Explain for StartError {
             StartError::NoIdentity { .. } => Diagnostic::new(error_code::OWN_CERTIFICATE, self.to_string())
                 .hint("certs/ belongs to the data directory: restore it"),
             StartError::NotCaughtUp => Diagnostic::new(error_code::UNAVAILABLE, self.to_string())
-                .hint("start it again while a majority of the managers runs"),
+                .hint("start it again while a quorum of the managers runs"),
             StartError::Files(error) => error.explain(),
             StartError::Keys(error) => error.explain(),
             StartError::Storage(error) => error.explain(),

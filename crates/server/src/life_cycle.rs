@@ -165,16 +165,16 @@ async fn presence(context: &ManagerContext, leads_since: UnixTime) -> Result<Pre
 fn log(step: &Command) {
     match step {
         Command::Direct { node, .. } => {
-            info!(%node, "a node renews: the manager that signed its certificate is gone, or a name was removed")
+            info!(%node, "a node renews: the manager that signed its certificate is gone, or a SAN was removed")
         }
         Command::FinishRootRotation { signing, .. } => {
-            info!(root = %signing.short(), "the rotation of the root is finished")
+            info!(root = %signing.short(), "the root rotation is finished")
         }
         Command::LifeCycle(LifeCycleCommand::RetireIssuer { issuer, .. }) => {
-            info!(issuer = %issuer.short(), "an issuer of a removed manager has retired");
+            info!(issuer = %issuer.short(), "an intermediate CA of a removed manager has retired");
         }
         Command::LifeCycle(LifeCycleCommand::Forget { node, .. }) => {
-            info!(%node, "forgotten: it has not come back")
+            info!(%node, "node deleted: it has not come back")
         }
         _ => {}
     }
@@ -230,7 +230,7 @@ async fn give_up_keyless_issuers(context: &ManagerContext) -> Result<(), StateEr
             state
                 .propose(&LifeCycleCommand::DisownIssuer { issuer: issuer.key_hash, by: own.clone() }.into())
                 .await?;
-            warn!(issuer = %issuer.key_hash.short(), "distrusted an issuer in this manager's name: it does not have the key");
+            warn!(issuer = %issuer.key_hash.short(), "distrusted an intermediate CA that is registered to this manager, because the manager lacks its key");
         } else if is_own
             && !has_key()
             && state.read(|view| certus_ca::was_ahead_of(view, issuer.not_after))?
@@ -242,7 +242,7 @@ async fn give_up_keyless_issuers(context: &ManagerContext) -> Result<(), StateEr
                         .into(),
                 )
                 .await?;
-            warn!(issuer = %issuer.key_hash.short(), "an issuer retires: its key was deleted when it seemed to have expired");
+            warn!(issuer = %issuer.key_hash.short(), "an intermediate CA retires: its key was deleted when it seemed to have expired");
         }
     }
     Ok(())

@@ -218,7 +218,7 @@ impl Manager {
             tasks.spawn(audit_export::start(&context, log, &options.data_dir));
         }
         if needs_others {
-            info!("the manager's own certificate is not valid now: it waits for a majority to renew it");
+            info!("the manager's own certificate is not valid now: it waits for a quorum to renew it");
             tokio::select! {
                 () = context.own_certificate.usable() => {}
                 // `Manager::failed` reports both.
@@ -291,7 +291,7 @@ impl Manager {
     /// Deletes the root data key: a copy of a removed manager's disk must not decrypt the root's key.
     fn delete_root_data_key(&self) {
         if let Err(error) = self.context.dir.destroy_root_data_key() {
-            error!(why = %error.explain(), "the root data key is still on this disk");
+            error!(why = %error.explain(), "the key that decrypts the root key is still on this disk");
         }
     }
 

@@ -185,23 +185,23 @@ impl ManagerMetrics {
             "Last entry of the log that is applied",
             n.log_applied.clone(),
         );
-        registry.register("tokens_usable", "Tokens that can still admit a node", n.tokens.clone());
+        registry.register("tokens_usable", "Tokens that can still enrol a node", n.tokens.clone());
         self.register_log(registry);
         n.outstanding.register(registry);
         registry.register(
             "alarms",
-            "Subjects of each alarm that lasts; known to the leader only",
+            "Subjects of each active alarm; known to the leader only",
             n.alarms.clone(),
         );
         registry.register("root_offline", "1 while the root's key is offline", n.root_offline.clone());
         registry.register(
             "issuing_until_timestamp_seconds",
-            "Until when every manager can issue with the issuers signed so far",
+            "Until when every manager can issue with the intermediate CAs signed so far",
             n.issuing_until.clone(),
         );
         registry.register(
             "company_signature_expiry_timestamp_seconds",
-            "Until when chains lead to the company's root; 0 without a company",
+            "Until when chains lead to the external root CA; 0 without one",
             n.signed_until.clone(),
         );
         registry.register(
@@ -211,12 +211,12 @@ impl ManagerMetrics {
         );
         registry.register(
             "last_backup_timestamp_seconds",
-            "When the last backup was made, at any manager; 0 if none is on record",
+            "When the last backup was made, at any manager; 0 if none was recorded",
             n.last_backup.clone(),
         );
         registry.register(
             "revocation_lists_incomplete",
-            "CAs whose revocation list is missing here, or lacks a revocation",
+            "CAs whose CRL is missing here, or lacks a revocation",
             n.revocation_lists_incomplete.clone(),
         );
     }
@@ -224,10 +224,10 @@ impl ManagerMetrics {
     fn register_log(&self, registry: &mut Registry) {
         let n = &*self.0;
         registry.register("log_last_index", "Last entry of the log that is written here", n.log_last.clone());
-        registry.register("leading", "1 while this manager leads with a majority", n.leading.clone());
+        registry.register("leading", "1 while this manager leads with a quorum", n.leading.clone());
         registry.register(
             "leader_known",
-            "1 while this manager knows a leader that has a majority",
+            "1 while this manager knows a leader that has a quorum",
             n.leader_known.clone(),
         );
         registry.register("voter", "1 if this manager votes", n.voter.clone());

@@ -232,12 +232,12 @@ impl CtWatch {
         let issuer = text(&issuance["issuer"]["friendly_name"]);
         let [issued, key] = ["not_before", "pubkey_sha256"].map(|field| text(&issuance[field]));
         if is_old {
-            tracing::info!(names, issuer, issued, key, "a public certificate that this node did not get");
+            tracing::info!(names, issuer, issued, key, "a public certificate that this node did not request");
             return;
         }
         self.metrics.ct_unknown(name);
         tracing::error!(code = %error_code::FOREIGN_CERTIFICATE, names, issuer, issued, key,
-            hint = "if nobody of yours got it, ask the issuer to revoke it, and check who can change your DNS",
+            hint = "if nobody in your organisation requested it, ask the CA to revoke it, and check who can change your DNS",
             "somebody got a public certificate for your names");
     }
 

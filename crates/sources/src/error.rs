@@ -79,7 +79,7 @@ pub enum SourceError {
         error: MaterialError,
     },
     /// The revocation lists are invalid, or must not replace those in force.
-    #[error("the revocation lists in {} cannot be used: {}", .path.display(), .why.message)]
+    #[error("the CRLs in {} cannot be used: {}", .path.display(), .why.message)]
     RevocationLists {
         /// The file.
         path: PathBuf,
@@ -177,10 +177,7 @@ impl Explain for SourceError {
                 .explain_at(&path.display().to_string(), diagnostic(error_code::FILE_MODE))
                 .fact("file", path.display()),
             SourceError::TooLarge { path, bytes } => diagnostic(error_code::OUT_OF_BOUNDS)
-                .compared(
-                    format!("at most {FILE_BYTES_MAX} bytes, or {CRL_BYTES_MAX} of revocation lists"),
-                    bytes,
-                )
+                .compared(format!("at most {FILE_BYTES_MAX} bytes, or {CRL_BYTES_MAX} of CRLs"), bytes)
                 .fact("file", path.display()),
             SourceError::EncodingError { at, .. } => diagnostic(error_code::BAD_ENCODING)
                 .compared("PEM, DER or PKCS#12", format!("unknown binary data (byte {at} is not UTF-8)"))

@@ -48,8 +48,7 @@ pub fn read_texts(texts: Texts<'_>) -> Result<Material, MaterialError> {
         return Err(MaterialError::TooManyRoots { came: roots.len() });
     }
     let misplaced = of_roots.iter().filter_map(|contents| contents.labelled(X509_CRL).next()).map(|block| {
-        let why =
-            Diagnostic::new(error_code::BAD_CRL, "a revocation list among the CA certificates has no effect");
+        let why = Diagnostic::new(error_code::BAD_CRL, "a CRL among the CA certificates has no effect");
         (Part::Roots, why.fact("line", block.line).hint("name its file as `crl` in `tls`"))
     });
     let misplaced: Vec<_> = misplaced.collect();

@@ -168,7 +168,7 @@ async fn enforce_outdated(layer: Weak<Layer>) {
         let outdated = lists.outdated(now);
         if before.replace(outdated).is_some_and(|before| before < outdated) {
             for why in lists.outdated_warnings(now) {
-                tracing::warn!(code = %why.code, %why, hint = why.hint, "a revocation list is outdated");
+                tracing::warn!(code = %why.code, %why, hint = why.hint, "a CRL is outdated");
             }
             layer.publish_or_keep(ChangedBy::Authority);
         }
@@ -248,8 +248,7 @@ impl Follow {
         let lists = material.0.iter().find_map(|one| one.revocation_lists()).cloned();
         if roots.is_empty() && base.bundle().cluster().is_some() {
             if lists.is_some() {
-                let message =
-                    "revocation lists need a `ca`: the managers send the revocations of the cluster";
+                let message = "CRLs need a `ca`: the managers send the revocations of the cluster";
                 return Err(Diagnostic::new(error_code::CONFIGURATION, message));
             }
             return Ok(Snapshot::new(identity, base.bundle().clone()));

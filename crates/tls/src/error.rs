@@ -61,7 +61,7 @@ pub enum HandshakeError {
     #[error("an ACME CA validated a name")]
     AcmeValidation,
     /// The server of a bootstrap connection is not a manager of the pinned cluster.
-    #[error("the server is not a manager of the pinned cluster")]
+    #[error("the server is not a manager of the cluster with this root fingerprint")]
     NotPinned(#[source] certus_pki::pin::PinError),
 }
 
@@ -183,8 +183,8 @@ impl Explain for HandshakeError {
                 diagnostic.hint(match *alert {
                     "certificate_expired" => "compare `date -u` on both machines, then: certus cert info",
                     "certificate_revoked" => {
-                        "this node needs a new certificate and key from its CA; in a cluster, \
-                         certus token create --id ID --replace admits it again"
+                        "this node needs a new certificate and key from its CA; in a cluster, certus token \
+                         create --id ID --replace enrols it again"
                     }
                     "unknown_ca" => {
                         "this node and the peer are in different clusters, or one missed a root rotation"

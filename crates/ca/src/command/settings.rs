@@ -19,7 +19,11 @@ pub fn check_settings(settings: &Settings) -> Result<(), Refusal> {
         return Err(Refusal::IssuerTooShort { issuer_lifetime: issuer, leaf_lifetime: leaf });
     }
     if issuer > ROOT_LIFETIME {
-        return Err(Refusal::out_of_bounds("issuer lifetime", format!("at most {ROOT_LIFETIME}"), issuer));
+        return Err(Refusal::out_of_bounds(
+            "intermediate CA lifetime",
+            format!("at most {ROOT_LIFETIME}"),
+            issuer,
+        ));
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ pub(super) fn adopt(change_set: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<R
     let adopted_key = root.key_hash();
     match read::adopted_ca(change_set.view)? {
         Some(known) if known.root_der == adopt.root_der => {}
-        Some(_) => return Err(Refusal::AlreadyExists { what: "an adopted CA".to_owned() }.into()),
+        Some(_) => return Err(Refusal::AlreadyExists { what: "an imported CA".to_owned() }.into()),
         None => {
             let record = AdoptedCa { root_der: adopt.root_der.clone(), adopted_at: change_set.at };
             change_set.put(Table::Meta, META_ADOPTED_CA.to_vec(), &record);
@@ -78,7 +78,7 @@ pub(super) fn issuer_event(issuer: &AdoptedIssuer) -> Event {
 }
 
 fn none_adopted() -> Refusal {
-    Refusal::RotationState { expected: "an adopted CA".to_owned(), actual: "none".to_owned() }
+    Refusal::RotationState { expected: "an imported CA".to_owned(), actual: "none".to_owned() }
 }
 
 /// Distrusts the adopted CA: its certificates are rejected from now on, and nodes no longer present the
@@ -190,7 +190,7 @@ fn check_adoptable(change_set: &ChangeSet<'_>, adopt: &AdoptCa) -> Result<Root, 
     let root = Root::from_der(&adopt.root_der).map_err(bad_root)?;
     let certificate = parse_certificate("root", &adopt.root_der)?;
     if !certificate.verify_signed_by(&certificate) {
-        return Err(Refusal::mismatch("root", "a root that signed itself", &certificate.subject).into());
+        return Err(Refusal::mismatch("root", "a self-signed root", &certificate.subject).into());
     }
     if !root.valid_at(change_set.at) {
         let validity = format!("valid from {} to {}", root.not_before(), root.not_after());

@@ -42,14 +42,14 @@ pub(super) fn set(
     require_grant(view, by, needed)?;
     for node in &covered {
         let allowed = match read::manager(view, &node.identity)? {
-            Some(_) => "no manager: run `certus manager remove` first",
-            None if node.identity == *by => "not you: another admin can block you",
+            Some(_) => "a node that is not a manager: run `certus manager remove` first",
+            None if node.identity == *by => "somebody else: only another admin can block you",
             None => {
                 check_not_last(view, node)?;
                 continue;
             }
         };
-        return Err(Refusal::out_of_bounds("party of the block", allowed, &node.identity).into());
+        return Err(Refusal::out_of_bounds("target of the block", allowed, &node.identity).into());
     }
     let (known, required) = (read::block(view, target)?, addresses::required_by(change_set, &new, required)?);
     let new = Block { required, ..new };
@@ -213,7 +213,7 @@ pub(super) fn check_target(change_set: &ChangeSet<'_>, target: &BlockTarget) -> 
         BlockTarget::Id(id) if id.cluster == change_set.cluster.name => Ok(()),
         BlockTarget::Id(id) => Err(Refusal::UnknownNode { node: id.clone() }),
         BlockTarget::Subject(TokenSubject { issuer, sub }) if issuer.is_empty() || sub.is_empty() => {
-            Err(Refusal::out_of_bounds("subject", "an issuer and a subject", "an empty text"))
+            Err(Refusal::out_of_bounds("subject", "an issuer and a subject", "an empty value"))
         }
         BlockTarget::Subject(TokenSubject { issuer, sub }) => {
             check_text("issuer", issuer).and_then(|()| check_text("subject", sub))

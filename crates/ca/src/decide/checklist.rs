@@ -286,7 +286,7 @@ pub(super) fn end(
     if !all.iter().any(|open| open.task.name() == name && may_end(open)) {
         let names = Vec::from_iter(all.iter().filter(|open| may_end(open)).map(|open| open.task.name()));
         let allowed = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-        return Err(Refusal::out_of_bounds("step that an admin can end", allowed, name).into());
+        return Err(Refusal::out_of_bounds("task to mark as done", allowed, name).into());
     }
     if name == Task::RevokeSignatures.name() && !skip {
         for signature in unneeded_signatures(change_set.view, change_set.at)? {

@@ -115,7 +115,7 @@ impl Confirmation {
         require_grant(change_set.view, by, Grant::Admin)?;
         // A typing error must not confirm what the intruder has made.
         if since > change_set.at.plus(PLAN_TOLERANCE) {
-            return Err(Refusal::out_of_bounds("time of the intrusion", "one in the past", since).into());
+            return Err(Refusal::out_of_bounds("time of the compromise", "one in the past", since).into());
         }
         let incidents = match replay::has(change_set.view, Feature::Withdrawals)? {
             true => Some(read::confirmed_incidents(change_set.view, kind, names, since)??),
@@ -126,7 +126,7 @@ impl Confirmation {
         let mut checked = incidents.iter().flatten().filter(|_| is_checked);
         if let Some(earlier) = checked.find(|incident| incident.at < since) {
             let allowed = format!("at most {}, when {earlier} was reported", earlier.at);
-            return Err(Refusal::out_of_bounds("time of the intrusion", allowed, since).into());
+            return Err(Refusal::out_of_bounds("time of the compromise", allowed, since).into());
         }
         Ok(Confirmation { since: read::earliest_record_of(change_set.view, since)?, incidents })
     }

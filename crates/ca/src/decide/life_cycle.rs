@@ -398,7 +398,7 @@ fn forget(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -> Res
         .ok_or_else(|| Refusal::UnknownNode { node: node.clone() })?;
     let is_due = holder.forgotten_from(change_set.view)?.is_some_and(|from| from < change_set.at);
     let (Holder::Node(_, record), true) = (&holder, is_due) else {
-        return Err(Refusal::out_of_bounds("node to forget", "one whose time has come", node).into());
+        return Err(Refusal::out_of_bounds("node to delete", "a node that is due for deletion", node).into());
     };
     match (record.state, read::cert(change_set.view, &record.newest)?) {
         (NodeState::Revoked { .. }, Some(newest)) => {

@@ -35,7 +35,7 @@ pub(super) fn register(
         && let Some(since) = read::Holder::of_node(change_set.view, node)?.forgotten_from(change_set.view)?
         && since < change_set.at
     {
-        let why = format!("its token expired at {since}, before it became a member");
+        let why = format!("its join token expired at {since}, before it became a member");
         return Err(Refusal::NotPermitted { by: registration.node.clone(), why }.into());
     }
     let all = read::managers(change_set.view)?;
@@ -204,7 +204,7 @@ pub(super) fn distrust_issuers(
     let all = read::managers(change_set.view)?;
     let removed = all.iter().find(|manager| manager.member == member && manager.removed_at.is_some());
     let removed = removed.ok_or_else(|| {
-        let what = "manager whose issuers to distrust";
+        let what = "manager whose intermediate CAs to distrust";
         Refusal::out_of_bounds(what, "a removed one", format!("number {member}"))
     })?;
     // If the manager joined again, issuers that it still uses are kept.

@@ -63,7 +63,9 @@ pub(super) fn set_grant(
     change_set.require_active(by)?;
     let record = active_node(change_set, node)?;
     if node.role != Role::Client {
-        return Err(Refusal::out_of_bounds("grant", format!("none for a {}", node.role), grant).into());
+        return Err(
+            Refusal::out_of_bounds("permission level", format!("none for a {}", node.role), grant).into()
+        );
     }
     let is_confirmed =
         super::life_cycle::restored::confirm_admin(change_set, &NodeRecord { grant, ..record.clone() })?;
@@ -76,8 +78,8 @@ pub(super) fn set_grant(
         return Ok(Reply::PolicyChanged);
     }
     if crate::read::admission(change_set.view, node)?.is_some() {
-        let allowed = "that of its admission rule, which `certus admit add --replace` changes";
-        return Err(Refusal::out_of_bounds("grant", allowed, grant).into());
+        let allowed = "the level set by its join rule, which `certus admit add --replace` changes";
+        return Err(Refusal::out_of_bounds("permission level", allowed, grant).into());
     }
     if grant < Grant::Admin {
         check_not_last(change_set.view, &record)?;

@@ -26,8 +26,8 @@ pub(super) fn take_offline(
     let replaced = replaced.map(|key| read::root(change_set.view, &key)).transpose()?.flatten();
     if replaced.is_some_and(|former| !former.is_offline()) {
         // The former root's key would stay, and without it the rotation could not be undone.
-        let expected = "a finished rotation of the root".to_owned();
-        return Err(Refusal::RotationState { expected, actual: "one that is not finished".to_owned() }.into());
+        let expected = "a finished root rotation".to_owned();
+        return Err(Refusal::RotationState { expected, actual: "an unfinished one".to_owned() }.into());
     }
     if record.is_offline() {
         return Err(Refusal::RootOffline { root: *root }.into());
@@ -58,9 +58,14 @@ fn require_service_issuers_below(change_set: &ChangeSet<'_>, root: &[u8]) -> Res
     };
     match issuers.iter().filter_map(|issuer| issuer.manager.as_ref()).find(has_none) {
         Some(manager) => {
-            let expected = "every manager running, with its issuer for services below this root".to_owned();
-            Err(Refusal::RotationState { expected, actual: format!("that of {} below another", manager.id) }
-                .into())
+            let expected =
+                "every manager running, with its intermediate CA for applications signed by this root"
+                    .to_owned();
+            Err(Refusal::RotationState {
+                expected,
+                actual: format!("the intermediate CA of {}, signed by another root", manager.id),
+            }
+            .into())
         }
         None => Ok(()),
     }

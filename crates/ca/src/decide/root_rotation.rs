@@ -60,7 +60,7 @@ pub(super) fn begin(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot) -> Resu
             };
             let above = above.into_iter().enumerate().take_while(has_room).map(|(_, ca)| ca.clone());
             intermediates.extend(above.take(CROSS_CERTIFICATES_MAX - 1));
-            intermediates.push(parse_certificate("former root", &former.der)?);
+            intermediates.push(parse_certificate("previous root", &former.der)?);
             intermediates.extend(former_roots(before).take(FORMER_ROOTS_MAX - 1));
         }
         // Nodes that were offline recognise the managers' issuers, and take the new root from them.
@@ -239,7 +239,7 @@ fn unfinished_rotation(
     signing: &Sha256,
 ) -> Result<(RootRotation, RootRecord), Abort> {
     let none = || Refusal::RotationState {
-        expected: "an unfinished rotation of the root".to_owned(),
+        expected: "an unfinished root rotation".to_owned(),
         actual: "none".to_owned(),
     };
     let rotation = read::root_rotation(change_set.view)?.filter(|rotation| rotation.signing == *signing);
@@ -257,7 +257,7 @@ fn check_new_root(change_set: &ChangeSet<'_>, rotate: &RotateRoot) -> Result<Roo
         return Err(Refusal::mismatch("root: URI", domain, certificate.uris.join(", ")).into());
     }
     if certificate.path_len.is_some() || !certificate.verify_signed_by(&certificate) {
-        return Err(Refusal::mismatch("root", "a root that signed itself", &certificate.subject).into());
+        return Err(Refusal::mismatch("root", "a self-signed root", &certificate.subject).into());
     }
     // The manager that made the root may have a wrong clock. Nodes would reject each other until its `notBefore`.
     if certificate.not_before > change_set.at {

@@ -172,7 +172,7 @@ fn create_token(
     let names = create.names.len() + options.ranges.len();
     if !(1..=San::PER_CERTIFICATE_MAX).contains(&names) {
         let allowed = format!("1 to {}", San::PER_CERTIFICATE_MAX);
-        return refuse("number of names", allowed, &names);
+        return refuse("number of SANs", allowed, &names);
     }
     let hosts = options.ranges.iter().map(|range| San::Ip(range.first_host()));
     let checked: Vec<San> = create.names.iter().cloned().chain(hosts).collect();
@@ -299,7 +299,7 @@ fn create_account(
     match &record {
         record if record.revoked_at.is_some() => return Err(closed("it was revoked").into()),
         record if change_set.at >= record.expires_at => {
-            return Err(closed("it has expired, or was closed").into());
+            return Err(closed("it has expired, or was revoked").into());
         }
         record if record.used >= record.uses => return Err(closed("it was already used").into()),
         _ => {}

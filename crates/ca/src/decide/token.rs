@@ -94,7 +94,7 @@ fn check_grant(view: &dyn View, creator: &NodeRecord, create: &CreateToken) -> R
     if creator.identity.role == Role::Manager || needed <= creator.grant {
         return check_confirmed(view, &create.by, needed);
     }
-    let why = format!("the token needs the grant {needed}, but its creator has {}", creator.grant);
+    let why = format!("the token needs the permission level {needed}, but its creator has {}", creator.grant);
     Err(Refusal::NotPermitted { by: create.by.clone(), why }.into())
 }
 
@@ -111,13 +111,13 @@ fn check_bounds(create: &CreateToken) -> Result<(), Refusal> {
     }
     if create.sans.len() > San::PER_CERTIFICATE_MAX {
         let allowed = format!("at most {}", San::PER_CERTIFICATE_MAX);
-        return refuse("number of names", allowed, create.sans.len().to_string());
+        return refuse("number of SANs", allowed, create.sans.len().to_string());
     }
     if create.replace && create.id.is_none() {
         return refuse("replacing", "a token with an id".into(), "a token without one".into());
     }
     if create.grant != Grant::None && create.role != Role::Client {
-        return refuse("grant", format!("none for a {}", create.role), create.grant.to_string());
+        return refuse("permission level", format!("none for a {}", create.role), create.grant.to_string());
     }
     Ok(())
 }

@@ -183,10 +183,10 @@ impl List<'_> {
         if restore.is_pending || self.circumstances.has_reports {
             let text = match restore.is_pending {
                 true => {
-                    "once the workers are back, approve the restore. Until then rules and ACME accounts get no certificates"
+                    "once the workers are back, approve the restore. Until then no certificates are issued through rules or to ACME accounts"
                 }
                 false => {
-                    "check and record what only nodes know of the lost time. Follow each line `left` of the output: a refused node needs a token"
+                    "check and record the lost changes that only nodes know. Then act on each line `left` of the output: a refused node needs a join token"
                 }
             };
             self.add("approve", text, &["certus approve --restored"]);
@@ -195,7 +195,7 @@ impl List<'_> {
         if !admins.is_empty() {
             let ids = Vec::from_iter(admins.iter().map(|admin| admin.id.to_string()));
             let text = format!(
-                "confirm each admin of the backup who has not left ({}), and remove the others: certus cluster operators remove ID",
+                "confirm each admin from the backup who should keep access ({}), and remove the others: certus cluster operators remove ID. Only a confirmed or new admin can do this. If there is none, first run on a manager's machine: certus cluster operators create",
                 named(&ids)
             );
             let grants = Vec::from_iter(
@@ -205,7 +205,7 @@ impl List<'_> {
         }
         if !rules.is_empty() {
             let text = format!(
-                "confirm the admins who log in by a rule ({}): repeat its `certus admit add` with --replace",
+                "confirm the admins who log in through a join rule ({}): repeat the rule's `certus admit add` with --replace",
                 named(&rules)
             );
             self.add("admin-rules", text, &["certus admit list"]);
@@ -234,7 +234,7 @@ impl List<'_> {
         }
         if let Some(first) = stolen.first() {
             let text = format!(
-                "end the accounts of stolen ACME clients ({}). If only a certificate's key has leaked, let the account order again instead: certus acme confirm ID",
+                "deactivate the accounts of compromised ACME clients ({}). If only a certificate's key has leaked, let the account order again instead: certus acme confirm ID",
                 named(&stolen)
             );
             self.add("confirm-stolen-acme", text, &[&format!("certus cert revoke --account {first}")]);
@@ -242,7 +242,7 @@ impl List<'_> {
         let kinds = [
             (
                 "admit",
-                "admission rules",
+                "join rules",
                 named(&outstanding.suspended_admission_rules),
                 "list",
                 "certus admit remove NAME --revoke",
@@ -258,7 +258,7 @@ impl List<'_> {
         ];
         for (command, noun, names, list, remove) in kinds.into_iter().filter(|kind| !kind.2.is_empty()) {
             let text = format!(
-                "confirm the suspended {noun} ({names}). TIME is the earliest at which the intruder can have come. End what stays suspended and is not yours: {remove}"
+                "confirm the suspended {noun} ({names}). TIME is the earliest time at which the compromise can have begun. Then remove any that stay suspended and are not yours: {remove}"
             );
             let commands = [
                 format!("certus {command} {list}"),
@@ -272,7 +272,7 @@ impl List<'_> {
     fn add_services(&mut self, outstanding: &Outstanding) {
         if !outstanding.refused_services.is_empty() {
             let text = format!(
-                "check the refused certificates ({}). End those that are not yours, or that nothing uses: certus cert revoke NAME. Replace the others: run each ACME client with its option to force a renewal, and issue those by hand again",
+                "check the refused certificates ({}). Revoke those that are not yours or are unused: certus cert revoke NAME. Replace the others: force a renewal in each ACME client, and reissue the manually issued certificates",
                 named(&outstanding.refused_services)
             );
             self.add("services", text, &["certus cert list --services"]);
@@ -289,11 +289,11 @@ impl List<'_> {
         };
         let is_undone = read::root_rotation(self.view)?.is_some_and(|rotation| rotation.replaced.is_some());
         if is_undone {
-            let text = "undo the rotation again: the backup is from before its undo";
+            let text = "undo the rotation again: the backup was made before you undid it";
             self.add("undo", text, &["certus cluster root rotate --undo"]);
         } else {
             let company =
-                if self.company.is_some() { ". The company may have revoked its signature" } else { "" };
+                if self.company.is_some() { ". The external CA may have revoked its signature" } else { "" };
             let key = if root.is_offline() { " --root-key KEY" } else { "" };
             let text = format!("replace the root that the restore has brought back{company}");
             self.add("replace-root", text, &[&format!("certus cluster root rotate{key}")]);
@@ -307,15 +307,22 @@ impl List<'_> {
         let mut waits_for = Vec::from_iter(outstanding.finish_waits_for.iter().map(read::Holder::name));
         waits_for.sort();
         waits_for.dedup();
-        let after = if self.is_awaited { "after the company's answer, " } else { "" };
+        let after = if self.is_awaited { "after the external CA has answered, " } else { "" };
         let renew = match waits_for.is_empty() {
             true => String::new(),
-            false => format!("renew what is below the former root ({}), then ", named(&waits_for)),
+            false => format!(
+                "renew the certificates that still depend on the previous root ({}), then ",
+                named(&waits_for)
+            ),
         };
-        let undo = if self.company == Some(CompanyState::Signed) { "" } else { ". --undo takes it back" };
+        let undo = if self.company == Some(CompanyState::Signed) {
+            ""
+        } else {
+            ". To go back to the previous root, use --undo"
+        };
         let when = match theft {
             Some(_) => {
-                ": other programs accept the distrusted issuers below the former root, whose list cannot grow"
+                ": the previous root's CRL can no longer be updated, so applications still accept the distrusted intermediate CAs that it signed"
                     .to_owned()
             }
             None => format!(", or wait until it finishes by itself after {finish_at}{undo}"),

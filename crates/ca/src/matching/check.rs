@@ -35,13 +35,13 @@ pub fn check_rule(rule: &AdmissionRule) -> Result<(), Diagnostic> {
         || rule.names.len() > San::PER_CERTIFICATE_MAX / 5
     {
         let expected = format!(
-            "at most {CLAIMS_MAX} claims, {VALUES_MAX} values and {} names",
+            "at most {CLAIMS_MAX} claims, {VALUES_MAX} values and {} SANs",
             San::PER_CERTIFICATE_MAX / 5
         );
         return Err(invalid("the size", &expected, "more"));
     }
     if let Some(name) = rule.names.first().filter(|_| rule.role != Role::Worker) {
-        return Err(invalid("a name", "none: only workers have names", name));
+        return Err(invalid("a SAN", "none: only workers have SANs", name));
     }
     if rule.role != Role::Client && rule.login.is_some() || rule.role != Role::Worker && rule.is_for_pods() {
         return Err(invalid("the role", "client for people, and worker for pods", rule.role.as_str()));
@@ -133,7 +133,7 @@ fn check_patterns(rule: &AdmissionRule) -> Result<(), Diagnostic> {
         let has_domain = domain.is_none_or(|rest| rest.contains('.'));
         if !has_domain || example(pattern).is_none_or(|name| name.parse::<San>().is_err()) {
             return Err(invalid(
-                "a name",
+                "a SAN",
                 "a DNS name or address, with claims only before its domain: {instance_name}.vm.internal",
                 pattern,
             ));

@@ -146,14 +146,14 @@ pub fn check_reach(rule: &AdmissionRule) -> Result<Reach, Diagnostic> {
     }
     let why = Diagnostic::new(
         error_code::USAGE,
-        "this rule would admit everybody who gets a token from its issuer",
+        "this rule would let anybody join who gets a JWT from its identity provider",
     );
     Err(match public {
         Some(PublicIssuer { owners, .. }) => why
-            .fact("issuer", "signs for the public")
-            .fact("expected", format!("the whole name of an owner in one of the claims {}", owners.join(", ")))
+            .fact("issuer", "issues JWTs to the public")
+            .fact("expected", format!("the full name of an owner in one of the claims {}", owners.join(", ")))
             .hint("add such a --claim. If another claim of the rule names an owner, add --force"),
-        None => why.hint("add a claim that only your own have, such as --claim groups=ops. If everybody there is meant, add --force"),
+        None => why.hint("add a claim that only your own machines or people have, such as --claim groups=ops. If everybody at that provider may join, add --force"),
     })
 }
 

@@ -43,7 +43,10 @@ pub(crate) fn check_replaced(
     }
     let has = read::journal::acting_grant(view, creator)?;
     if has < holder.grant {
-        let why = format!("{} has the grant {}, and this operator has {has}", holder.identity, holder.grant);
+        let why = format!(
+            "{} has the permission level {}, and this operator has {has}",
+            holder.identity, holder.grant
+        );
         return Err(Refusal::NotPermitted { by: creator.clone(), why }.into());
     }
     if grant < holder.grant { check_not_last(view, holder) } else { Ok(()) }
@@ -55,7 +58,7 @@ pub(crate) fn require_grant(view: &dyn View, by: &SpiffeId, needed: Grant) -> Re
     if has >= needed {
         return check_confirmed(view, by, needed);
     }
-    let why = format!("it takes the grant {needed}, and this operator has {has}");
+    let why = format!("the permission level {needed} is required, and this operator has {has}");
     Err(Refusal::NotPermitted { by: by.clone(), why }.into())
 }
 

@@ -24,7 +24,7 @@ pub(super) fn check_worker(
 ) -> Result<Terms, Abort> {
     let refuse = |why: &str| Refusal::NotPermitted { by: worker.clone(), why: why.to_owned() };
     if worker.role != Role::Worker {
-        return Err(refuse("only workers request certificates for the programs on their machines").into());
+        return Err(refuse("only workers request certificates for the applications on their machines").into());
     }
     let record = read::active_parent(view, worker)?.ok_or_else(|| refuse("it is unknown or revoked"))?;
     let terms = record.admitted_by.map(|token| read::terms(view, &token)).transpose()?.flatten();
@@ -41,7 +41,7 @@ pub(super) fn check_worker(
             // Nodes accept it, and would take it for the worker that has the name.
             if !request.names.is_empty() {
                 return Err(
-                    Refusal::out_of_bounds("number of a workload's names", "0", request.names.len()).into()
+                    Refusal::out_of_bounds("number of a workload's SANs", "0", request.names.len()).into()
                 );
             }
             let permit = read::workload_permit(view, workload, &node)?;
@@ -128,7 +128,7 @@ pub(super) fn check_operator(
         && (request.profile != ServiceProfile::Client || subject.first_common_name().is_none())
     {
         return Err(
-            Refusal::out_of_bounds("number of names", "at least 1, or a client's common name", 0).into()
+            Refusal::out_of_bounds("number of SANs", "at least 1, or a client's common name", 0).into()
         );
     }
     if read::journal::acting_grant(view, operator)? == Grant::Admin {
@@ -150,7 +150,7 @@ fn check_below_admin(
     planned_at: UnixTime,
 ) -> Result<Lifetime, Abort> {
     if request.not_after > Some(planned_at.plus(of_cluster)) {
-        let why = format!("a lifetime above the cluster's {of_cluster} takes the grant admin");
+        let why = format!("a lifetime above the cluster's {of_cluster} requires the permission level admin");
         return Err(Refusal::NotPermitted { by: operator.clone(), why }.into());
     }
     // No token permits an e-mail address.

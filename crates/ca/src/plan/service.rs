@@ -119,7 +119,7 @@ pub(crate) fn service(
     let count = request.names.len();
     if count > San::PER_CERTIFICATE_MAX || (count == 0 && request.holder.own_name().is_none()) {
         let allowed = format!("1 to {}", San::PER_CERTIFICATE_MAX);
-        return Err(Refusal::out_of_bounds("number of names", allowed, count).into());
+        return Err(Refusal::out_of_bounds("number of SANs", allowed, count).into());
     }
     if read::is_revoked_service_key(view, &key_hash)? {
         return Err(ServiceRefusal::KeyRevoked.into());
@@ -139,7 +139,7 @@ pub(crate) fn service(
     };
     let names = identity.into_iter().chain(request.names.iter().cloned().map(AltName::from));
     let names = names.chain(emails(view, at, request)?);
-    let names = Names::new(names).map_err(|many| Refusal::out_of_bounds("number of names", "100", many))?;
+    let names = Names::new(names).map_err(|many| Refusal::out_of_bounds("number of SANs", "100", many))?;
     Ok(PlannedService::New {
         plan: CertPlan::new(subject(cluster, request)?, names, usage, validity),
         counted,
@@ -188,7 +188,7 @@ fn validity(
         let requested = if request.holder.parent().is_some() { requested.min(latest) } else { requested };
         if requested < earliest || requested > latest {
             let allowed = format!("{earliest} to {latest}");
-            return Err(Refusal::out_of_bounds("end of the certificate", allowed, requested));
+            return Err(Refusal::out_of_bounds("expiry of the certificate", allowed, requested));
         }
         validity.not_after = requested;
     }

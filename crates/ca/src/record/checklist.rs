@@ -46,11 +46,11 @@ impl fmt::Display for Cause {
             Cause::Manager(id) => write!(f, "the compromise of manager {id}"),
             Cause::Operator(id) => write!(f, "the compromise of operator {id}"),
             Cause::Root => f.write_str("the compromise of the root"),
-            Cause::Rotation(_) => f.write_str("the rotation of the root"),
+            Cause::Rotation(_) => f.write_str("the root rotation"),
             Cause::Restore => f.write_str("the restore"),
             Cause::Recovery => f.write_str("the recovery"),
             Cause::Clock => f.write_str("the wrong clocks"),
-            Cause::Signature => f.write_str("the change of the company's signature"),
+            Cause::Signature => f.write_str("the change of the external CA's signature"),
         }
     }
 }

@@ -223,7 +223,7 @@ impl fmt::Display for Withdrawal {
             Withdrawal::Block { target, block: Some(block) } => {
                 write!(f, "{target} was blocked ({})", block.reason)
             }
-            Withdrawal::Block { target, block: None } => write!(f, "the block of {target} was ended"),
+            Withdrawal::Block { target, block: None } => write!(f, "the block of {target} was removed"),
             Withdrawal::Keys { node } => {
                 write!(f, "the keys of {}/{} were revoked or replaced", node.role, node.id)
             }
@@ -238,11 +238,13 @@ impl fmt::Display for Withdrawal {
                 )
             }
             Withdrawal::UserNames { source } => {
-                write!(f, "other logins lost their proof of having no user name: {source}")
+                write!(f, "other logins no longer prove that they have no user name: {source}")
             }
-            Withdrawal::Grant { node, grant } => write!(f, "the grant of {} was changed to {grant}", node.id),
+            Withdrawal::Grant { node, grant } => {
+                write!(f, "the permission level of {} was changed to {grant}", node.id)
+            }
             Withdrawal::AdmissionRule { name, left } => {
-                write!(f, "the admission rule {name} {}", state(left, "was removed", "was changed"))
+                write!(f, "the join rule {name} {}", state(left, "was removed", "was changed"))
             }
             Withdrawal::WorkloadRule { workload, nodes, left } => {
                 write!(
@@ -252,48 +254,50 @@ impl fmt::Display for Withdrawal {
                 )
             }
             Withdrawal::Account { account, left } => {
-                write!(f, "the ACME account {account} {}", state(left, "was ended", "got a new key"))
+                write!(f, "the ACME account {account} {}", state(left, "was deactivated", "got a new key"))
             }
             Withdrawal::Token { token, is_revoked: true, .. } => write!(f, "the token {token} was revoked"),
             Withdrawal::Token { token, .. } => {
-                write!(f, "the names or terms of the token {token} were changed")
+                write!(f, "the SANs or settings of the token {token} were changed")
             }
             Withdrawal::Holders { token, .. } => {
-                write!(f, "the holders of the token {} were revoked", token.token)
+                write!(f, "everything that enrolled with the token {} was revoked", token.token)
             }
             Withdrawal::Settings { .. } => f.write_str("lifetimes or settings of the cluster were changed"),
-            Withdrawal::AdoptedCa { .. } => f.write_str("the adopted CA was distrusted"),
+            Withdrawal::AdoptedCa { .. } => f.write_str("the imported CA was distrusted"),
             Withdrawal::RootEnded { root, is_stolen: true } => {
-                write!(f, "the root {} was reported as stolen", root.short())
+                write!(f, "the root {} was reported as compromised", root.short())
             }
             Withdrawal::RootEnded { root, .. } => {
-                write!(f, "the trust in the root {} was ended", root.short())
+                write!(f, "the root {} was removed from the trust bundle", root.short())
             }
             Withdrawal::Signature { signature, is_installed } => {
                 let change =
                     if *is_installed { "earlier chains were replaced by" } else { "chains no longer have" };
-                write!(f, "{change} the company's signature with {signature}")
+                write!(f, "{change} the external CA's signature with {signature}")
             }
-            Withdrawal::SignaturesRemoved { .. } => f.write_str("the company's signatures were removed"),
+            Withdrawal::SignaturesRemoved { .. } => f.write_str("the external CA's signatures were removed"),
             Withdrawal::SignatureRevoked { id, is_revoked } => {
                 let state = if *is_revoked { "was confirmed" } else { "is in doubt" };
                 write!(
                     f,
-                    "the revocation of the company's signature with the fingerprint {} {state}",
+                    "the revocation of the external CA's signature with the fingerprint {} {state}",
                     id.short()
                 )
             }
             Withdrawal::Issuer { issuer, .. } => {
-                write!(f, "the issuer {} was distrusted", issuer.key_hash.short())
+                write!(f, "the intermediate CA {} was distrusted", issuer.key_hash.short())
             }
-            Withdrawal::Signed { issuer, .. } => write!(f, "a root signed the issuer {}", issuer.short()),
+            Withdrawal::Signed { issuer, .. } => {
+                write!(f, "a root signed the intermediate CA {}", issuer.short())
+            }
             Withdrawal::Revocations { revocations, .. } => {
                 let serials: Vec<String> =
                     revocations.iter().map(|one| one.cert.serial.to_string()).collect();
                 write!(f, "certificates were revoked: {}", serials.join(", "))
             }
             Withdrawal::Report { report, .. } => {
-                write!(f, "{} has reported withdrawals that need a confirmation", report.node.id)
+                write!(f, "{} has reported revocations that need a confirmation", report.node.id)
             }
             Withdrawal::Root { signing } => write!(f, "the root was replaced by {}", signing.short()),
         }

@@ -82,7 +82,7 @@ impl fmt::Display for NameSource {
         let verb = if self.is_presumed { "may send" } else { "sends" };
         let claims = self.claims.names().join(" and ");
         if self.client.id.is_empty() {
-            return write!(f, "`block add --as` has named {claims}, which this client has never got");
+            return write!(f, "`block add --as` named {claims}, which this client has never received");
         }
         write!(f, "{} {verb} {claims} to {}", escape::line(&self.client.issuer), self.client)
     }

@@ -10,7 +10,7 @@ use crate::record::{Block, BlockTarget, Incident};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleRefusal {
     /// There is no such rule.
-    #[error("the cluster has no admission rule {name}")]
+    #[error("the cluster has no join rule {name}")]
     Unknown {
         /// The rule.
         name: NodeId,
@@ -25,16 +25,16 @@ pub enum RuleRefusal {
     #[error("the rule or the token changed during this request")]
     Outdated,
     /// The rule waits for a confirmation.
-    #[error("the rule that admits this token is suspended")]
+    #[error("the join rule that matches this JWT is suspended")]
     Suspended {
         /// The start of the suspension.
         since: UnixTime,
     },
     /// Another key has joined with the token.
-    #[error("another key has joined with this token")]
+    #[error("another key has joined with this JWT")]
     TokenUsed,
     /// The node renews only with a token of its subject.
-    #[error("{} was admitted by a rule, and renews only with a fresh token of the same subject", .node.id)]
+    #[error("{} joined through a join rule, so it renews only with a fresh JWT of the same subject", .node.id)]
     NeedsToken {
         /// The node.
         node: SpiffeId,
@@ -82,19 +82,19 @@ pub enum RuleRefusal {
         since: UnixTime,
     },
     /// An admin from before a restore needs a confirmation.
-    #[error("the managers were restored: {} has only the grant operate until another admin confirms the grant admin", .admin.id)]
+    #[error("the managers were restored, so {} has only the permission level operate until another admin confirms the level admin", .admin.id)]
     Unconfirmed {
         /// That admin.
         admin: SpiffeId,
     },
     /// A certificate that is not on record is shorter than the cluster's, and nothing says why.
-    #[error("the origin of this short certificate of {} is not known", .node.id)]
+    #[error("it is not known how {} got this short-lived certificate", .node.id)]
     OriginUnknown {
         /// The node.
         node: SpiffeId,
     },
     /// A certificate that is not on record may be from a token whose holders were revoked.
-    #[error("{} may have joined with the token {token}, whose holders were revoked", .node.id)]
+    #[error("{} may have joined with the token {token}, and everything that enrolled with that token was revoked", .node.id)]
     HoldersRevoked {
         /// The node.
         node: SpiffeId,
@@ -128,28 +128,28 @@ impl RuleRefusal {
             RuleRefusal::Unknown { .. } => new.hint("certus admit list"),
             RuleRefusal::Exists { .. } => new.hint("add --replace to change it"),
             RuleRefusal::Outdated => new.hint("try again"),
-            RuleRefusal::Suspended { since } => new.fact("suspended", since).hint("an admin checks it, then runs: certus admit confirm --unchanged-since TIME. If no admin is left: certus cluster operators create, on a manager's machine"),
-            RuleRefusal::TokenUsed => new.hint("each token admits one key: get a new token. Keep the data directory between starts, and let the rule's --lifetime exceed a token's. Machines that get the same token need a rule with --shared"),
+            RuleRefusal::Suspended { since } => new.fact("suspended", since).hint("an admin checks the rule, then runs: certus admit confirm --unchanged-since TIME. If no admin is left: certus cluster operators create, on a manager's machine"),
+            RuleRefusal::TokenUsed => new.hint("each JWT enrols one key, so get a new JWT. Keep the data directory between starts, and make the rule's --lifetime longer than a JWT's. Machines that get the same JWT need a rule with --shared"),
             RuleRefusal::NeedsToken { .. } => new.hint("start the worker with --oidc or --service-account-token; an operator runs `certus login` again"),
             RuleRefusal::Blocked { node, since } => new.fact("blocked", since).hint(format!(
                 "to let it join, {} runs: certus block remove {}/{}",
                 who(node), node.role, node.id
             )),
-            RuleRefusal::SubjectBlocked { since, .. } => new.fact("blocked", since).hint("an admin sees why with `certus block list`, and ends it with `certus block remove`"),
+            RuleRefusal::SubjectBlocked { since, .. } => new.fact("blocked", since).hint("an admin sees why with `certus block list`, and removes the block with `certus block remove`"),
             RuleRefusal::NotBlocked { .. } => new.hint("certus block list"),
             RuleRefusal::WhichIncident { open } => {
                 let fact = |new: Diagnostic, one: &Incident| new.fact("open", format!("{one}, reported {}", one.at));
-                open.iter().fold(new, fact).hint("name it by --incident NUMBER, with the time at which that intrusion can have begun")
+                open.iter().fold(new, fact).hint("select it with --incident NUMBER, and give the earliest time at which that compromise can have begun")
             }
             RuleRefusal::AwaitsApproval { since } => new.fact("restored", since).hint("an admin runs: certus approve --restored"),
             RuleRefusal::Unconfirmed { admin } => new.hint(format!(
-                "the operator who ran the restore runs: certus cluster operators grant {} admin. So can a new admin: certus cluster operators create, on a manager's machine",
+                "another admin, who is confirmed or was created since the restore, runs: certus cluster operators grant {} admin. If there is none, first create one on a manager's machine: certus cluster operators create",
                 admin.id
             )),
             RuleRefusal::OriginUnknown { node } => new.hint(format!(
-                "if a rule has admitted it, it joins or logs in again; if not: {}", Self::replacement(node)
+                "a node that joined through a join rule only has to join or log in again. For any other node: {}", Self::replacement(node)
             )),
-            RuleRefusal::HoldersRevoked { node, .. } => new.hint(format!("if it may stay, it joins again: {}", Self::replacement(node))),
+            RuleRefusal::HoldersRevoked { node, .. } => new.hint(format!("to let this node join again: {}", Self::replacement(node))),
             RuleRefusal::OfAnother { node } => new.hint(Self::hand_over_hint(node, "ISS", "SUB")),
         }
     }
@@ -163,7 +163,7 @@ impl RuleRefusal {
     /// Returns the next step for a subject whose claims give the id of another node.
     pub fn hand_over_hint(node: &SpiffeId, issuer: &str, sub: &str) -> String {
         format!(
-            "if it is to take over that id, {} runs: certus token create --role {} --id {} --replace --issuer {} --subject {}",
+            "to let this subject take over that id, {} runs: certus token create --role {} --id {} --replace --issuer {} --subject {}",
             who(node),
             node.role,
             node.id,

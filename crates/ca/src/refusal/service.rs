@@ -14,7 +14,7 @@ pub enum ServiceRefusal {
         account: AccountId,
     },
     /// The account was deactivated, or its token was revoked.
-    #[error("the ACME account {account} has ended")]
+    #[error("the ACME account {account} was deactivated")]
     AccountEnded {
         /// The account.
         account: AccountId,
@@ -28,7 +28,7 @@ pub enum ServiceRefusal {
         account: AccountId,
     },
     /// The token admits no accounts now.
-    #[error("the token admits no further ACME account: {why}")]
+    #[error("the EAB credentials cannot create another ACME account: {why}")]
     TokenClosed {
         /// The token.
         token: TokenId,
@@ -44,7 +44,7 @@ pub enum ServiceRefusal {
         permitted: Vec<San>,
     },
     /// The account has no valid authorization for the name.
-    #[error("it is not proven that the account controls {name}")]
+    #[error("the account has not proven that it controls {name}")]
     NotProven {
         /// The name.
         name: San,
@@ -64,7 +64,7 @@ pub enum ServiceRefusal {
         again_at: UnixTime,
     },
     /// The account gets no certificate until an admin confirms it.
-    #[error("the ACME account {account} is suspended: an intruder may have created or changed it")]
+    #[error("the ACME account {account} is suspended: an attacker may have created or changed it")]
     AccountSuspended {
         /// The account.
         account: AccountId,
@@ -72,7 +72,7 @@ pub enum ServiceRefusal {
         since: UnixTime,
     },
     /// The terms of the account's token exclude this profile.
-    #[error("the token of the account does not permit the profile {}", .profile.name())]
+    #[error("the account's EAB credentials do not permit the profile {}", .profile.name())]
     ProfileNotPermitted {
         /// The requested profile.
         profile: ServiceProfile,
@@ -80,7 +80,7 @@ pub enum ServiceRefusal {
         permitted: Vec<ServiceProfile>,
     },
     /// A worker requests a certificate with a name that its own certificate does not have.
-    #[error("{name} is not among the names of the worker {node}")]
+    #[error("{name} is not among the SANs of the worker {node}")]
     NameNotOwn {
         /// The name.
         name: San,
@@ -100,7 +100,7 @@ pub enum ServiceRefusal {
         is_suspended: bool,
     },
     /// The name was removed from the worker's token or rule.
-    #[error("the name {name} was taken from {node}")]
+    #[error("the SAN {name} was removed from {node}")]
     NameWithdrawn {
         /// The name.
         name: San,
@@ -116,7 +116,7 @@ pub enum ServiceRefusal {
         node: NodeId,
     },
     /// The worker has reached a limit of the certificates that it requests for others.
-    #[error("{node} has requested too many certificates for other programs")]
+    #[error("{node} has requested too many certificates for applications")]
     TooManyDependents {
         /// The worker.
         node: NodeId,
@@ -132,7 +132,7 @@ pub enum ServiceRefusal {
         known: Vec<String>,
     },
     /// An operator without the grant `admin` requests a name that no token for services permits.
-    #[error("no token for services permits the name {name}, so it takes the grant admin")]
+    #[error("no EAB credentials permit the name {name}, so it requires the permission level admin")]
     NameNeedsAdmin {
         /// The name, or the subject.
         name: String,
@@ -171,9 +171,9 @@ impl ServiceRefusal {
             ServiceRefusal::UnknownAccount { .. } => new.hint("certus acme accounts"),
             ServiceRefusal::AccountEnded { at, .. } => new
                 .fact("ended", at)
-                .hint("create a token, and register the client with it: certus token create --service"),
+                .hint("create EAB credentials, and register the client with them: certus token create --service"),
             ServiceRefusal::TokenClosed { .. } => {
-                new.hint("certus token create --service; --uses N admits several accounts. A token also expires when it is closed")
+                new.hint("create new ones: certus token create --service. With --uses N they create several accounts. Revoked credentials also count as expired")
             }
             ServiceRefusal::NameNotPermitted { name, permitted } => {
                 let permitted: Vec<String> = permitted.iter().map(San::to_string).collect();
@@ -189,16 +189,16 @@ impl ServiceRefusal {
             }
             ServiceRefusal::NameNotOwn { name, node, own } => {
                 let own: Vec<String> = own.iter().map(San::to_string).collect();
-                let own = if own.is_empty() { "none: its certificate has no names".to_owned() } else { own.join(", ") };
+                let own = if own.is_empty() { "none: its certificate has no SANs".to_owned() } else { own.join(", ") };
                 new.compared(own, name).hint(format!(
-                    "add the name to its token (certus node info {node} shows the id): certus token set ID --san {name}; then: certus cert rotate --node {node}"
+                    "add the SAN to the worker's join token (certus node info {node} shows its id): certus token set ID --san {name}; then: certus cert rotate --node {node}"
                 ))
             }
             ServiceRefusal::WorkloadNotAllowed { workload, node, is_suspended: false } => {
                 new.hint(format!("certus workload allow {workload} --on {node}"))
             }
             ServiceRefusal::WorkloadNotAllowed { workload, .. } => new.hint(format!(
-                "an intruder may have made its rule. Check it (certus workload list), and confirm it: certus workload allow {workload} --on PATTERN"
+                "an attacker may have made its rule. Check the rule (certus workload list), and confirm it: certus workload allow {workload} --on PATTERN"
             )),
             ServiceRefusal::NameWithdrawn { node, .. } => {
                 new.hint(format!("remove it from `certificates` in the configuration of {node}"))
@@ -214,10 +214,10 @@ impl ServiceRefusal {
                 new.fact("allowed on", known.join(", ")).hint("name one of these patterns, or none for all")
             }
             ServiceRefusal::NameNeedsAdmin { .. } => {
-                new.hint("ask an admin, or use only names of a token for services (certus token list), one of them as --cn")
+                new.hint("ask an admin, or use only names that existing EAB credentials permit (certus token list), one of them as --cn")
             }
             ServiceRefusal::TooManyRecords { again_at, .. } => new.fact("again at", again_at),
-            ServiceRefusal::KeyRevoked => new.hint("make a new key, and a request for it"),
+            ServiceRefusal::KeyRevoked => new.hint("make a new key, and a CSR for it"),
             ServiceRefusal::KeyInUse { .. }
             | ServiceRefusal::NotProven { .. }
             | ServiceRefusal::OrderClosed => new,

@@ -173,8 +173,9 @@ pub async fn await_approval(
     }
 }
 
-const ANOTHER_PIN: &str = "the pin is of another cluster, or of a root that is gone, for example because it was \
-                           compromised. Start again with the URL that `certus cluster status` shows now";
+const ANOTHER_PIN: &str = "the root fingerprint belongs to another cluster, or to a root that is no longer \
+                           trusted, for example after a compromise. Start again with the URL that `certus \
+                           cluster status` shows now";
 
 /// The pause while no manager answers.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -184,7 +185,7 @@ const FAILURES_SHOWN: u32 = 3;
 /// Explains why the request has a new code. Managers keep requests in memory only.
 fn new_code_reason(last: &PendingApproval, now: &PendingApproval) -> String {
     if last.manager == now.manager {
-        return "the last code has ended, or its manager was restarted: use the new one".to_owned();
+        return "the last code has expired, or its manager was restarted: use the new code".to_owned();
     }
     format!(
         "the manager at {} does not answer any more, so the one at {} has the request now: use the new code",

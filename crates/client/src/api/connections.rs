@@ -146,7 +146,7 @@ impl Connections {
             tracing::warn!(
                 manager = connection.address,
                 hint = "certus cluster status",
-                "this answer may be outdated: no majority of the managers has confirmed it"
+                "this answer may be outdated: no quorum of the managers has confirmed it"
             );
         });
     }

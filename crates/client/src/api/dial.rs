@@ -137,7 +137,7 @@ fn reject_avoided(avoided: &SpiffeId, tls: &TlsStream<TcpStream>) -> Result<(), 
     let issued = chain.flatten().any(|certificate| certificate.is_ca && certificate.common_name() == own);
     match issued {
         true => Err(format!(
-            "its certificate is from the issuer of {}, which is excluded from this call",
+            "its certificate is from the intermediate CA of {}, which is excluded from this call",
             avoided.id
         )),
         false => Ok(()),

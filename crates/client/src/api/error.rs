@@ -185,8 +185,8 @@ impl Explain for ApiError {
                 if diagnostic.code == error_code::QUORUM {
                     // The manager's message "nothing was changed" holds only for the second attempt.
                     diagnostic.message =
-                        "the outcome is unknown: it may still take effect when most of the managers answer \
-                         again"
+                        "the outcome is unknown: it may still take effect when a quorum of the managers \
+                         answers again"
                             .to_owned();
                 }
                 diagnostic

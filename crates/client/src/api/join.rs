@@ -470,7 +470,7 @@ pub enum AnswerError {
         came: String,
     },
     /// The bundle does not trust the pinned root.
-    #[error("its bundle lacks the pinned root")]
+    #[error("its bundle has no root with the expected fingerprint")]
     RootMissing {
         /// The key of the pinned root.
         expected: String,

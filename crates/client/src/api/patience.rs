@@ -35,7 +35,7 @@ pub async fn until_answered<T, E: Explain, F: Future<Output = Result<T, E>>>(
         let error = error.explain();
         if failures == 1 {
             tracing::warn!(code = %error.code, %error, hint = error.hint, limit_secs = limit.as_secs(),
-                "waiting for a manager or an issuer, to join; for daemons, --join-timeout sets for how long");
+                "waiting for a manager or an intermediate CA before joining; for daemons, --join-timeout limits the wait");
         } else {
             tracing::debug!(code = %error.code, %error, "still waiting for a manager");
         }

@@ -101,11 +101,11 @@ impl RestorePlan {
         let matches: Vec<IssuerRef> = self.accepted.keys().filter(has_digits).copied().collect();
         if matches.is_empty() || matches.iter().any(|issuer| issuer.key_hash != matches[0].key_hash) {
             let message = format!(
-                "`{digits}` names neither one unrecorded issuer that nodes accept, nor a lost manager whose list lacks a revocation"
+                "`{digits}` matches neither a single unrecorded intermediate CA that nodes accept, nor a lost manager whose CRL lacks a revocation"
             );
             return Err(Diagnostic::new(error_code::USAGE, message).hint(
-                "certus approve --restored --dry-run lists them; for any other stolen manager: certus manager remove ID \
-                 --compromised",
+                "certus approve --restored --dry-run lists them; for any other compromised manager: certus \
+                 manager remove ID --compromised",
             ));
         }
         self.distrusted.extend(matches.iter().filter_map(|issuer| self.accepted.remove_entry(issuer)));
@@ -135,24 +135,26 @@ impl RestorePlan {
                 (Some(why), _) => why,
                 (None, Some(operator)) => {
                     format!(
-                        "an operator: certus approve --restored {} --grant GRANT --key DIGITS",
+                        "it belongs to an operator; to record it: certus approve --restored {} --grant GRANT --key DIGITS",
                         operator.id
                     )
                 }
                 (None, None) if candidates[&cert.node] > 1 => {
                     let serial = serial_of(&cert);
-                    format!("another one has the same id; for this one: certus approve --restored {serial}")
+                    format!(
+                        "another certificate has the same id; to record this one: certus approve --restored {serial}"
+                    )
                 }
                 (None, None) if cert.is_origin_unknown => {
                     let id = cert.node.rsplit('/').next().unwrap_or_default();
                     format!(
-                        "its origin is not known. If a rule has admitted it, it joins again by itself; if a token: certus approve --restored {id}"
+                        "it is not known how this node joined. With a join rule, it joins again by itself. If it used a join token: certus approve --restored {id}"
                     )
                 }
                 (None, None) if cert.is_from_lost_restore => {
                     let id = cert.node.rsplit('/').next().unwrap_or_default();
                     format!(
-                        "it has joined after another restore or recovery, and an operator or a rule that was removed may have admitted it. A node whose rule still admits it joins again by itself. Otherwise, if you know it: certus approve --restored {id}"
+                        "it joined after another restore or recovery, possibly through an operator or a join rule that was removed since. A node that still matches its rule joins again by itself. Otherwise, if you know the node: certus approve --restored {id}"
                     )
                 }
                 (None, None) => {
@@ -214,11 +216,12 @@ impl RestorePlan {
             let name = cert.node.splitn(4, '/').last().unwrap_or_default();
             return Some(match name.strip_prefix("worker/") {
                 Some(id) => format!(
-                    "its issuer is distrusted: create a token for the node (certus token create --id {id}), and start it \
-                     with that and its data directory, which may have the only copy of withdrawals. To lose those: certus block add {name}"
+                    "its intermediate CA is distrusted. Create a join token (certus token create --id {id}), \
+                     and start the node with it. Keep its data directory, which may have the only copy of \
+                     revocations and blocks. To give those up: certus block add {name}"
                 ),
                 None => format!(
-                    "its issuer is distrusted: create a token for the node. To give it up: certus block add {name}"
+                    "its intermediate CA is distrusted: create a join token for the node. To give the node up: certus block add {name}"
                 ),
             });
         }
@@ -233,7 +236,10 @@ impl RestorePlan {
             }
             _ => String::new(),
         };
-        Some(format!("{}{other}; to end this certificate: certus cert revoke {}", refused.message, id.serial))
+        Some(format!(
+            "{}{other}; to revoke this certificate: certus cert revoke {}",
+            refused.message, id.serial
+        ))
     }
 }
 

@@ -8,7 +8,7 @@ impl ManagerClient {
     /// Adds or replaces a rule, and returns it.
     pub async fn set_rule(&self, request: v1::SetRuleRequest) -> CallResult<v1::AdmissionRule> {
         let answer = self.api.cluster(async |mut c| c.set_rule(request).await).await;
-        self.map_change(answer, || "run `certus admit list` to see what holds".into())
+        self.map_change(answer, || "run `certus admit list` to see whether it took effect".into())
     }
 
     /// Returns all rules.

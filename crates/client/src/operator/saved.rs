@@ -140,12 +140,13 @@ impl ManagerClient {
         if known.is_some_and(|known| known.managers.contains(&address) || known.learned.contains(&address)) {
             return Ok(());
         }
-        let message =
-            format!("the manager at {address} is of another generation: this user saves nothing from it");
+        let message = format!(
+            "the manager at {address} belongs to another generation of the cluster, so nothing from it is saved for this user"
+        );
         let why =
             Diagnostic::new(error_code::USAGE, message).compared(format!("generation {expected}"), actual);
         Err(why.hint(format!(
-            "for a drill that is intended. If the cluster was restored there for good: certus login certus://{address}"
+            "in a restore drill, this is expected. If the cluster was restored there permanently: certus login certus://{address}"
         )))
     }
 }

@@ -6,7 +6,7 @@ use certus_wire::v1;
 use super::{CallResult, ManagerClient};
 use crate::view::workload::Workload;
 
-const IF_UNKNOWN: &str = "run `certus workload list` to see what holds";
+const IF_UNKNOWN: &str = "run `certus workload list` to see whether it took effect";
 
 impl ManagerClient {
     /// Adds or confirms rules. Returns all rules of the workload.

@@ -81,9 +81,10 @@ pub fn bare_ids(status: &v1::ClusterStatus) -> Option<(Kind, Diagnostic)> {
     let settings = status.settings.as_ref()?;
     if !settings.role_in_subject() {
         let whose = if settings.role_in_new_subjects { "a node from before the upgrade" } else { "a node" };
-        let message =
-            format!("the common name of {whose} is its id, which other programs take for a user or a host");
-        let hint = "let programs that match `CN=web-1` accept `CN=worker/web-1` too, then run `certus cluster set --node-subject role/id`";
+        let message = format!(
+            "the common name of {whose} is its bare id, which applications can mistake for a user or a host"
+        );
+        let hint = "make applications that match `CN=web-1` accept `CN=worker/web-1` too, then run `certus cluster set --node-subject role/id`";
         return Some((Kind::SubjectUnsafe, own(Kind::SubjectUnsafe, message).hint(hint)));
     }
     let outstanding = status.outstanding.as_ref()?;
@@ -96,7 +97,7 @@ pub fn bare_ids(status: &v1::ClusterStatus) -> Option<(Kind, Diagnostic)> {
     };
     let message = format!("earlier certificates with a bare id as the common name stay valid until {until}");
     let why = own(Kind::FormerSubjects, message).fact("ids", ids.names.join(", ") + &more).hint(
-        "for each user and host that programs know, `certus cert list --all --node NAME` shows whether a node has that id. Renew it (`certus cert rotate ID`), then `certus cert revoke SERIAL` for its earlier certificates. Those of a removed manager need `certus manager remove ID --compromised`",
+        "for each user and host that your applications know, `certus cert list --all --node NAME` shows whether a node has that id. Renew such a node (`certus cert rotate ID`), then run `certus cert revoke SERIAL` for its earlier certificates. For the certificates of a removed manager, run `certus manager remove ID --compromised`",
     );
     Some((Kind::FormerSubjects, why))
 }
@@ -171,11 +172,11 @@ impl Found<'_> {
             {
                 why = why.fact(
                     "root key",
-                    "if it has been down since that went offline, its disk still decrypts it",
+                    "if this manager has been down since the root key went offline, its disk can still decrypt that key",
                 );
             }
             let hint = match status.undecided {
-                Some(_) => "start it. It cannot be removed without a majority".to_owned(),
+                Some(_) => "start it. It cannot be removed without a quorum".to_owned(),
                 None => format!("start it. If it is lost for good: `certus manager remove {id}`"),
             };
             self.add(Kind::ManagerAway, vec![id], true, why.hint(hint));
@@ -192,9 +193,9 @@ impl Found<'_> {
         let status = self.status;
         let issuer = last_end(&status.issuers);
         let room = Lifetime::from_secs(status.leaf_lifetime_secs.saturating_mul(2));
-        let hint = "run `certus cluster status`. Managers renew issuers by themselves while the root's key is online";
-        let why =
-            issuer.and_then(|end| expiring(Kind::IssuerExpires, "the newest issuer", end, room, self.now));
+        let hint = "run `certus cluster status`. Managers renew intermediate CAs by themselves while the root's key is online";
+        let why = issuer
+            .and_then(|end| expiring(Kind::IssuerExpires, "the newest intermediate CA", end, room, self.now));
         self.of_cluster(Kind::IssuerExpires, why.map(|why| why.hint(hint)), issuer);
         self.of_cluster(Kind::RootExpires, expiring_root(status), last_end(&status.roots));
         if let Some(root) = &status.root_state {
@@ -236,7 +237,7 @@ impl Found<'_> {
         let status = self.status;
         let unrecorded = status.unrecorded.iter().map(|cert| short_node(&cert.node)).collect();
         let message = format!(
-            "nodes use {} that the managers have no record of since a restore",
+            "since a restore, nodes use {} that the managers' database lacks",
             count(status.unrecorded.len() as u64, "certificate")
         );
         let hint = "check them, then run `certus approve --restored`";
@@ -270,7 +271,7 @@ impl Found<'_> {
             .filter(|last| at(status.founded_at.max(*last)).plus(BACKUP_AGE_MAX) < self.now);
         let old = last.map(|last| {
             let message = match last {
-                0 => "no backup is on record".to_owned(),
+                0 => "no backup has been recorded".to_owned(),
                 last => format!("the last backup was made {}", at(last).relative_to(self.now)),
             };
             own(Kind::BackupOld, message).hint("on a manager's machine: `certus cluster backup FILE`")
@@ -321,38 +322,38 @@ const WORK: [(Kind, [&str; 2], &str); 7] = [
     (
         Kind::AdmissionSuspended,
         [
-            "the admission rule {} is suspended since a compromise",
-            "{} admission rules are suspended since a compromise",
+            "the join rule {} is suspended since a compromise",
+            "{} join rules are suspended since a compromise",
         ],
         "check each with `certus admit list`, then run `certus admit confirm --unchanged-since TIME`",
     ),
     (
         Kind::RotationWaits,
         [
-            "the rotation of the root is due to finish, and waits for the renewal of {}",
-            "the rotation of the root is due to finish, and waits for {} renewals",
+            "the root rotation is due to finish, and waits for the renewal of {}",
+            "the root rotation is due to finish, and waits for {} renewals",
         ],
-        "renew these services and restart these pods, or break them: `certus cluster root rotate --finish --force`",
+        "renew these certificates and restart these pods. To finish anyway, and have them refused: `certus cluster root rotate --finish --force`",
     ),
     (
         Kind::AdoptedListDue,
         [
-            "the list of the adopted CA {} is missing, lacks a revocation, or expires soon",
-            "the lists of {} adopted CAs are missing, lack a revocation, or expire soon",
+            "the CRL of the imported CA {} is missing, lacks a revocation, or expires soon",
+            "the CRLs of {} imported CAs are missing, lack a revocation, or expire soon",
         ],
-        "let that CA sign a new list, then run `certus cluster crl --add FILE`",
+        "have that CA sign a new CRL, then run `certus cluster crl --add FILE`",
     ),
     (
         Kind::ListsAwaited,
         [
-            "the programs of {} have not loaded the revocation list of a new issuer or root",
-            "the programs of {} workers have not loaded the revocation list of a new issuer or root",
+            "the applications of {} have not loaded the CRL of a new intermediate CA or root",
+            "the applications of {} workers have not loaded the CRL of a new intermediate CA or root",
         ],
-        "if that lasts, mend the programs that `certus cluster status` names",
+        "if that persists, fix the applications that `certus cluster status` names",
     ),
     (
         Kind::Approvals,
         ["the request of {} waits for approval", "{} requests wait for approval"],
-        "compare the key with that on the other machine: `certus approve`",
+        "compare the key with the one that the other machine shows: `certus approve`",
     ),
 ];

@@ -13,7 +13,7 @@ pub fn target_text(target: Option<&v1::BlockTarget>) -> String {
         }
         Some(Kind::Node(name) | Kind::Address(name)) => name.clone(),
         Some(Kind::Subject(subject)) => format!("{} of {}", subject.subject, subject.issuer),
-        None => "a party of a later version".to_owned(),
+        None => "a target that only a newer version knows".to_owned(),
     }
 }
 

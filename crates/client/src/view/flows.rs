@@ -256,7 +256,7 @@ pub fn coverage(list: &v1::FlowList) -> String {
     }
     if !list.managers_missing.is_empty() {
         let managers: Vec<String> = list.managers_missing.iter().map(|manager| short_node(manager)).collect();
-        text += &format!("; none from the nodes at manager {} (away)", managers.join(", "));
+        text += &format!("; none from the nodes at manager {} (unreachable)", managers.join(", "));
     }
     text
 }

@@ -163,7 +163,7 @@ impl State {
             State::Replaced => "replaced".to_owned(),
             State::Failing => format!("failing: {}", cert.fault.as_ref().map_or("", |why| &why.message)),
             State::Untrusted => {
-                "must be renewed: the issuer or root in its chain is no longer trusted".to_owned()
+                "must be renewed: the intermediate CA or root in its chain is no longer trusted".to_owned()
             }
             State::Expired if cert.newest => "expired without a renewal: check the node's log".to_owned(),
             State::Expired => "expired".to_owned(),

@@ -11,7 +11,7 @@ use super::format::{count, short_node};
 
 /// The most names in an effect.
 const NAMES_MAX: usize = 100;
-const END_KEPT: &str = "to end kept connections now, restart the node that keeps them; to have new ones cut, remove that setting";
+const END_KEPT: &str = "to terminate these connections now, restart the node that keeps them open. To have such connections terminated in future, remove the setting that keeps them";
 
 /// What a revocation does to the open connections of one flow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub fn effects(list: &v1::FlowList, cluster: &str) -> Vec<v1::Effect> {
         outcome: "kept".to_owned(),
         count,
         names: keepers,
-        text: "live connections: kept open, not cut".to_owned(),
+        text: "Live connections are kept open, not terminated".to_owned(),
         remedy: Some(END_KEPT.to_owned()),
     }))
 }
@@ -84,7 +84,7 @@ pub fn with_reported(mut effects: Vec<v1::Effect>, reports: &[v1::Gaps]) -> Vec<
             };
             gaps.first_kept.iter().map(name).collect::<Vec<_>>()
         };
-        let text = "live connections of peers whose right has ended: kept open, not cut";
+        let text = "Live connections of peers that are no longer allowed are kept open, not terminated";
         effects.extend(effect(
             "connection",
             "kept",
@@ -99,8 +99,8 @@ pub fn with_reported(mut effects: Vec<v1::Effect>, reports: &[v1::Gaps]) -> Vec<
         "worker",
         "unsaved",
         unsaved.collect(),
-        "workers: cannot store revocations, and would forget them at a restart without a manager",
-        "free or repair their disks; `certus cluster status` has the errors",
+        "Workers cannot store revocations, and would lose them if they restarted while no manager is reachable",
+        "free up space on their disks, or repair them; `certus cluster status` has the errors",
     ));
     effects
 }
@@ -114,7 +114,7 @@ fn keeper(kept: &v1::KeptConnections, node: &str) -> String {
 pub fn kept(gaps: &v1::Gaps) -> Option<Diagnostic> {
     let node = short_node(&gaps.node);
     let message = format!(
-        "{node} keeps {} with a peer whose right has ended",
+        "{node} keeps {} with a peer that is no longer allowed",
         count(gaps.kept.into(), "live connection")
     );
     let why = Diagnostic::new(error_code::CONNECTION_KEPT, message).hint(END_KEPT);
@@ -146,7 +146,7 @@ pub fn of_enforcement(reply: &v1::EnforcementReply) -> Vec<(&'static str, Diagno
         limits.extend(kept(gaps).map(|why| ("kept", why)));
         limits.extend(unsaved_trust(gaps).map(|why| ("unsaved", why)));
         if gaps.lists_fail {
-            let message = format!("{} cannot deliver revocation lists to a program", short_node(&gaps.node));
+            let message = format!("{} cannot deliver CRLs to an application", short_node(&gaps.node));
             limits.push((
                 "program",
                 Diagnostic::new(error_code::DELIVERY, message).hint("certus cluster status"),

@@ -37,7 +37,8 @@ pub fn admission_text(admission: &v1::Admission) -> String {
 
 /// Says what the state of a node means.
 pub fn state_text(detail: &v1::NodeDetail, now: UnixTime) -> String {
-    let unrecorded = "; it calls with another certificate, which a restore has lost and other nodes accept";
+    let unrecorded =
+        "; it uses another certificate, which a restore has lost and which other nodes still accept";
     recorded_text(detail, now) + if detail.has_unrecorded_cert { unrecorded } else { "" }
 }
 
@@ -53,7 +54,7 @@ fn recorded_text(detail: &v1::NodeDetail, now: UnixTime) -> String {
         NodeState::CannotStore => "it cannot store a change, and would forget it at a restart".to_owned(),
         NodeState::ProgramFails => {
             let names = Vec::from_iter(node.program_failures.iter().map(|failure| failure.name.clone()));
-            format!("its own certificate is valid, but a program fails: {}", format::named(&names))
+            format!("its own certificate is valid, but an application fails: {}", format::named(&names))
         }
         NodeState::Ok if node.connected_since.is_some() => {
             "its certificate is valid, and it is connected to a manager".to_owned()
@@ -70,7 +71,7 @@ fn recorded_text(detail: &v1::NodeDetail, now: UnixTime) -> String {
             ago(cert.not_after)
         ),
         NodeState::Expired => format!("its certificate expired {}", ago(cert.not_after)),
-        NodeState::Untrusted => "the issuer of its certificate is no longer trusted".to_owned(),
+        NodeState::Untrusted => "the intermediate CA of its certificate is no longer trusted".to_owned(),
         NodeState::CertificateRevoked => {
             format!(
                 "its certificate was revoked {} ({})",
@@ -105,13 +106,15 @@ pub fn lifetime_text(detail: &v1::NodeDetail) -> String {
     let current = Lifetime::from_secs(u32::try_from(cert.not_after - cert.issued_at).unwrap_or_default());
     let next = Lifetime::from_secs(detail.lifetime_secs);
     if detail.admission.as_ref().is_some_and(|admission| !admission.may_renew) {
-        return format!("{current}; it renews no more, because its rule was removed or suspended");
+        return format!("{current}; it can no longer renew, because its join rule was removed or suspended");
     }
     let source = match token_of(detail).filter(|_| detail.lifetime_by_token) {
         _ if detail.admission.is_some() => {
-            "its admission rule (`certus admit list`); each renewal needs a fresh token".to_owned()
+            "its join rule (`certus admit list`); each renewal needs a fresh JWT".to_owned()
         }
-        Some(token) => format!("the terms of its token (`certus token set {token} --leaf-lifetime TIME`)"),
+        Some(token) => {
+            format!("the settings of its join token (`certus token set {token} --leaf-lifetime TIME`)")
+        }
         None if format::role(&node.identity) == "client" => {
             "the cluster's setting for operators (`certus cluster set --operator-lifetime TIME`)".to_owned()
         }
@@ -134,18 +137,18 @@ pub fn next_step(detail: &v1::NodeDetail, now: UnixTime) -> Option<String> {
         _ if detail.has_unrecorded_cert => Some(unrecorded_hint(&node.identity)),
         _ if detail.admission.is_some() && !detail.blocks.is_empty() => {
             let end = |block: &v1::Block| format!("`certus block remove {}`", target_arguments(block.target.as_ref()));
-            Some(format!("to let its rule admit it again: {}", detail.blocks.iter().map(end).collect::<Vec<_>>().join(" and ")))
+            Some(format!("to let it join again through its rule: {}", detail.blocks.iter().map(end).collect::<Vec<_>>().join(" and ")))
         }
         NodeState::Revoked | NodeState::CertificateRevoked if detail.admission.is_some() => {
             let (role, id) = (format::role(&node.identity), short_node(&node.identity));
-            Some(format!("unless it is blocked, a matching rule admits it again. To block it: `certus block add {role}/{id}`"))
+            Some(format!("unless it is blocked, it can join again through a matching rule. To block it: `certus block add {role}/{id}`"))
         }
         NodeState::Overdue if detail.admission.is_some() && format::role(&node.identity) == "client" => None,
         NodeState::Away | NodeState::Expired if detail.admission.is_some() => {
-            Some("nothing, if it has ended: it is forgotten after its expiry. Otherwise it joins again with a fresh token".to_owned())
+            Some("nothing. If the node is gone, it is deleted after its certificate expires. Otherwise it joins again with a fresh JWT".to_owned())
         }
         NodeState::Revoked => {
-            Some(format!("to admit it again: {}", NodeState::Refused.advice(&node.identity)?))
+            Some(format!("to enrol it again: {}", NodeState::Refused.advice(&node.identity)?))
         }
         NodeState::ConnectionKept | NodeState::CannotStore | NodeState::ProgramFails => {
             Some(faults(node).into_iter().find_map(|why| why.hint).unwrap_or_else(|| "check its log".to_owned()))
@@ -179,9 +182,9 @@ pub fn traffic_of(report: &v1::NodeReport) -> Result<&v1::Traffic, String> {
         }
         Some(traffic) => Ok(traffic),
         None if format::role(&report.node) != "worker" => {
-            Err(format!("{id} is no worker, and sends no reports"))
+            Err(format!("{id} is not a worker, and sends no reports"))
         }
-        None => Err(format!("no manager has a report of {id}: it or its manager is away")),
+        None => Err(format!("no manager has a report from {id}: the node or its manager is unreachable")),
     }
 }
 

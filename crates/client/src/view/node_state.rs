@@ -84,7 +84,7 @@ impl NodeState {
             ),
             // Operators and programs have no schedule.
             NodeState::Overdue if format::role(node) == "client" => {
-                Some("any command that it runs renews it; after its end: certus login".to_owned())
+                Some("any certus command of this operator renews the certificate. After it has expired: certus login".to_owned())
             }
             NodeState::Overdue => {
                 Some("check the node's log for the reason of each failed renewal".to_owned())
@@ -163,6 +163,6 @@ mod tests {
         let advice = NodeState::Refused.advice("spiffe://prod/client/ann").unwrap();
         assert!(advice.starts_with("certus login, and an operator approves it"), "{advice}");
         let advice = NodeState::Overdue.advice("spiffe://prod/client/ann").unwrap();
-        assert!(advice.contains("any command that it runs renews it"), "{advice}");
+        assert!(advice.contains("any certus command of this operator renews the certificate"), "{advice}");
     }
 }

@@ -76,7 +76,7 @@ pub fn compare_key(given: &str, key: &str) -> Result<(), Diagnostic> {
     // The right digits would make the next attempt no proof.
     Err(Diagnostic::new(error_code::KEY_MISMATCH, "another key asks for this")
         .compared("the digits of the key that asks", &given)
-        .hint("somebody else may have begun this request: certus approve CODE --refuse"))
+        .hint("somebody else may have started this request: certus approve CODE --refuse"))
 }
 
 /// Formats what a request for approval has proved.

@@ -15,13 +15,13 @@ pub fn waits(restore: &v1::RestoreState) -> Option<Diagnostic> {
                 format!(", and {} can only read", count(held.count, "operator"))
             });
             format!(
-                "the restore is not approved: admission rules, workloads and ACME accounts get no certificates{held}"
+                "the restore is not approved, so no certificates are issued through join rules, to workloads or to ACME accounts{held}"
             )
         }
         (false, 0) => return None,
         (false, recovered) => format!(
-            "nodes have returned what the managers had lost: {} in force again",
-            count(recovered, "withdrawal")
+            "nodes have reported revocations, blocks or other changes that the managers had lost: {} in force again",
+            count(recovered, "change")
         ),
     };
     Some(Diagnostic::new(error_code::RESTORE_WAITS, message).hint("an admin runs: certus approve --restored"))
@@ -34,20 +34,20 @@ pub fn held_admins(restore: &v1::RestoreState) -> Option<Diagnostic> {
     };
     let rules = some(&restore.held_rules);
     let whole_rule = if rules.is_some() {
-        ". For all by a rule: its whole certus admit add command again, with --replace; each one then logs in again"
+        ". To confirm the admins of a join rule, repeat its whole `certus admit add` command with --replace; each of them then logs in again"
     } else {
         ""
     };
     let who: Vec<String> = some(&restore.held_admins)
         .into_iter()
-        .chain(rules.map(|rules| format!("every admin by the rules {rules}")))
+        .chain(rules.map(|rules| format!("every admin of the join rules {rules}")))
         .collect();
     let message = format!(
-        "these admins may have been removed after the backup, so they have only the grant operate until they are confirmed: {}",
+        "these admins may have been removed after the backup, so they have only the permission level operate until they are confirmed: {}",
         who.join(", and ")
     );
     let hint = format!(
-        "remove those who have left, or whose key was replaced. Confirm each other one: certus cluster operators grant ID admin{whole_rule}"
+        "remove those who have left, or whose key was replaced. Confirm each of the others: certus cluster operators grant ID admin{whole_rule}"
     );
     (!who.is_empty()).then(|| Diagnostic::new(error_code::RESTORE_WAITS, message).hint(hint))
 }
@@ -56,11 +56,11 @@ pub fn held_admins(restore: &v1::RestoreState) -> Option<Diagnostic> {
 pub fn rejected(restore: &v1::RestoreState) -> Option<Diagnostic> {
     let holders = listed_up_to(Some(restore.rejected.as_ref().filter(|names| names.count > 0)?), usize::MAX);
     let message = format!(
-        "only workers that were removed or revoked have reported these revocations, so the approval takes them out of the lists: {holders}"
+        "only removed or revoked workers reported these revocations, so approving the restore drops them from the CRLs: {holders}"
     );
     Some(
         Diagnostic::new(error_code::RESTORE_WAITS, message)
-            .hint("if they are true, repeat them first: certus cert revoke NAME-OR-FILE"),
+            .hint("if these revocations are genuine, repeat them first: certus cert revoke NAME-OR-FILE"),
     )
 }
 
@@ -68,21 +68,21 @@ pub fn rejected(restore: &v1::RestoreState) -> Option<Diagnostic> {
 pub fn suspect_manager(node: &str) -> Diagnostic {
     let id = short_node(node);
     let message = format!(
-        "the manager {id} has joined by a right that was withdrawn before the restore, and has the cluster's keys"
+        "the manager {id} joined with a permission that was taken away before the restore, and has the cluster's keys"
     );
-    Diagnostic::new(error_code::RESTORE_WAITS, message).hint(format!("unless you know its machine: certus manager remove {id} --compromised. Otherwise remove it, and let it join anew"))
+    Diagnostic::new(error_code::RESTORE_WAITS, message).hint(format!("if you do not know its machine: certus manager remove {id} --compromised. Otherwise remove it, and let it join again"))
 }
 
 /// Explains revoked certificates that programs still accept.
 pub fn unlisted(one: &v1::UnlistedRevocations) -> Diagnostic {
     let manager = short_node(&one.manager);
     let message = format!(
-        "nginx and other programs that read revocation lists may accept {} until {}: only a lost key of the manager {manager} could list them",
+        "nginx and other applications that check CRLs may accept {} until {}: only a lost key of the manager {manager} could sign a CRL that revokes them",
         listed(one.holders.as_ref()),
         at(one.until).date()
     );
     Diagnostic::new(error_code::NOT_LISTED, message).hint(format!(
-        "to end that, and other certificates from before the loss: certus approve --restored --distrust {manager}"
+        "to distrust these and the other certificates from before the loss: certus approve --restored --distrust {manager}"
     ))
 }
 
@@ -91,13 +91,17 @@ pub fn returned_root(one: &v1::ReturnedRoot) -> Diagnostic {
     let root = short_hash(&one.key_hash);
     let (what, hint) = match (one.is_stolen, one.is_signing) {
         (true, _) => {
-            ("reported as stolen", "replace it at once: certus cluster root rotate --compromised --yes")
+            ("reported as compromised", "replace it at once: certus cluster root rotate --compromised --yes")
         }
         (false, true) if one.is_rotating => {
-            ("ended", "undo its rotation again: certus cluster root rotate --undo")
+            ("removed from the trust bundle", "undo its rotation again: certus cluster root rotate --undo")
         }
-        (false, true) => ("ended", "replace it again: certus cluster root rotate, then --finish"),
-        (false, false) => ("ended", "end it again: certus cluster root rotate --finish"),
+        (false, true) => {
+            ("removed from the trust bundle", "replace it again: certus cluster root rotate, then --finish")
+        }
+        (false, false) => {
+            ("removed from the trust bundle", "remove it again: certus cluster root rotate --finish")
+        }
     };
     Diagnostic::new(
         if one.is_stolen { error_code::STOLEN_ROOT } else { error_code::FORMER_ROOT },
@@ -110,13 +114,13 @@ pub fn returned_root(one: &v1::ReturnedRoot) -> Diagnostic {
 pub fn former(one: &v1::FormerManager) -> Diagnostic {
     let (id, address) = (short_node(&one.node), &one.address);
     let message = match one.has_given_way {
-        true => format!("the lost manager {id} started again at {address}, and has given way"),
+        true => format!("the lost manager {id} started again at {address}, and has stopped itself"),
         false => format!(
-            "the former manager {id} runs at {address} as a second cluster: its nodes learn of no revocation"
+            "the old manager {id} runs at {address} as a second cluster: its nodes do not learn of revocations"
         ),
     };
     Diagnostic::new(error_code::FORMER_MANAGER, message).hint(match one.has_given_way {
-        true => "keep it from starting again: systemctl disable certus-manager. Or let it join anew",
+        true => "keep it from starting again: systemctl disable certus-manager. Or let it join again",
         false => "stop it: systemctl disable --now certus-manager. If this restore is only a drill, stop this manager",
     })
 }
@@ -124,20 +128,21 @@ pub fn former(one: &v1::FormerManager) -> Diagnostic {
 /// Says how much of the time after the backup the nodes know.
 pub fn knowledge(restore: &v1::RestoreState) -> String {
     let Some(best) = restore.witnesses.first() else {
-        return "no node has returned a journal, so nothing says what was withdrawn after the backup. Repeat that yourself; \
-                your --audit-log has it"
+        return "no node has sent its journal, so revocations and blocks from after the backup are unknown. \
+                Repeat them yourself; your --audit-log has them"
             .to_owned();
     };
     let nodes: Vec<String> = restore.witnesses.iter().map(|one| short_node(&one.node)).collect();
     let until = at(best.heard_at.max(restore.data_at));
     match best.is_complete {
         true => format!(
-            "the withdrawals until {until}, from {}. If you withdrew something since, repeat that",
+            "revocations and blocks up to {until}, recovered from {}. Repeat any that you made later",
             named(&nodes)
         ),
         false => format!(
-            "only a part of the withdrawals until {until}, from {}: their journals begin after the backup, or cross another restore. \
-             Repeat all since the backup yourself; your --audit-log has them",
+            "only some revocations and blocks up to {until}, recovered from {}: their journals begin after \
+             the backup, or span another restore. Repeat all that you made since the backup; your \
+             --audit-log has them",
             named(&nodes)
         ),
     }

@@ -111,12 +111,12 @@ impl Workload {
             ),
             WorkloadState::NotRunning if !ended_on.is_empty() => (
                 format!("it is allowed, but its certificate on {ended_on} was revoked or has expired"),
-                format!("run `certus explain {ended_on}`, and check that its program runs"),
+                format!("run `certus explain {ended_on}`, and check that its application runs"),
             ),
             WorkloadState::NotRunning => (
                 "it is allowed, but no worker has a valid certificate for it".to_owned(),
                 format!(
-                    "add `id: {name}` to `workloads` of a worker that a rule allows, and start its program"
+                    "add `id: {name}` to `workloads` of a worker that a rule allows, and start its application"
                 ),
             ),
             WorkloadState::Failing => match self.faults().into_iter().next() {

@@ -21,7 +21,7 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
                 .hint(missing);
         }
         Diagnostic::new(error_code::UNKNOWN_NODE, "this request does not wait any more")
-            .hint("a request ends after ten minutes, and the machine then shows another code")
+            .hint("a request expires after ten minutes, and the machine then shows another code")
     })?;
     let key = full_hash(&found.key_hash).map(|hash| hash.to_string()).unwrap_or_default();
     let who = format!("{} {}", found.role, found.id);
@@ -42,8 +42,10 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
                 None
             };
             let value = record.map(|record| record.grant).unwrap_or_default();
-            form.fields
-                .push(Field { value, ..Field::choice("grant", "Grant", "read", &["operate", "admin"]) });
+            form.fields.push(Field {
+                value,
+                ..Field::choice("grant", "Permission level", "read", &["operate", "admin"])
+            });
             let digits = Field::text(
                 "digits",
                 "The first digits of the key that the other terminal shows",
@@ -68,7 +70,7 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
     if visit.get("request") != seal(found) {
         let why =
             Diagnostic::new(error_code::KEY_MISMATCH, "this is not the request that the dry run showed");
-        return Err(why.hint("begin again at the list"));
+        return Err(why.hint("start again from the list"));
     }
     if has_grant {
         compare_key(visit.get("digits"), &key)?;
@@ -82,7 +84,7 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
     };
     let reply = visit.managers.approve(request).await?;
     let (title, badge) = if approves { ("Approved", "approved") } else { ("Refused", "refused") };
-    let may = grant.map(|grant| format!(" Its grant is `{grant}`.")).unwrap_or_default();
+    let may = grant.map(|grant| format!(" Its permission level is `{grant}`.")).unwrap_or_default();
     let message = Message::new(badge, Tone::Good, &format!("`{}` is {badge}.{may}", reply.node));
     let command = match grant {
         Some(grant) => format!("{command} --grant {grant} --key {}", key.get(..8).unwrap_or_default()),

@@ -51,7 +51,7 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
         );
         let mut messages = effects(&preview.effects, false);
         messages.extend(is_own.then(|| {
-            Message::new("you", Tone::Bad, "This is your own identity. The dashboard ends with it.")
+            Message::new("you", Tone::Bad, "This is your own identity. Revoking it stops the dashboard.")
         }));
         let mut blocks = vec![dry_run(messages)];
         blocks.extend(preview.connections.map(|list| {
@@ -66,9 +66,9 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
             let all = Cuts::of_all(&list);
             Block::Table(Table {
                 title: if all.kept == 0 {
-                    "Live connections that it cuts"
+                    "Live connections that it would terminate"
                 } else {
-                    "Live connections: not all are cut"
+                    "Live connections: not all would be terminated"
                 },
                 if_empty: "None is reported.",
                 note,
@@ -89,7 +89,7 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
         });
     }
     if is_grave && visit.get("typed") != id {
-        let why = Diagnostic::new(error_code::USAGE, "nothing was revoked: the typed id is another one");
+        let why = Diagnostic::new(error_code::USAGE, "nothing was revoked: the typed id does not match");
         return Err(why.compared(id, visit.get("typed")));
     }
     let reply = visit.managers.revoke(name, reason).await?;
@@ -134,7 +134,7 @@ fn enforced(reply: &v1::EnforcementReply) -> Vec<Message> {
     };
     let connected = count(reply.connected.into(), "connected node");
     let text = format!(
-        "Enforced at {} of {connected}. Cut: {}, counting those to managers.",
+        "Enforced at {} of {connected}. Terminated {}, including those to managers.",
         reply.enforced,
         count(reply.cut.into(), "live connection")
     );
@@ -147,7 +147,7 @@ fn enforced(reply: &v1::EnforcementReply) -> Vec<Message> {
     messages.extend(limits.iter().map(|(label, why)| Message::of(label, Tone::Warning, why)));
     if !reply.offline.is_empty() {
         let message =
-            Message::new("away", Tone::Warning, "These workers learn of it when they reach a manager.");
+            Message::new("offline", Tone::Warning, "These workers learn of it when they reach a manager.");
         messages.push(message.detail(ids(reply.offline.iter().map(|offline| &offline.node).collect())));
     }
     messages

@@ -37,7 +37,7 @@ pub(super) async fn create(visit: &Visit) -> Result<Page, Diagnostic> {
     if role != Role::Client && grant != Grant::Read {
         return Err(Diagnostic::new(
             error_code::USAGE,
-            format!("a grant is for clients, and this token would admit a {role}"),
+            format!("a permission level is for clients, and this token is for a {role}"),
         ));
     }
     if lifetime > defaults::TOKEN_TTL_MAX {
@@ -57,15 +57,15 @@ pub(super) async fn create(visit: &Visit) -> Result<Page, Diagnostic> {
             None => None,
         };
         let message = Message::new(
-            "admits",
+            "new token",
             Tone::Quiet,
-            &format!("The token admits {whom}, and expires after {lifetime}."),
+            &format!("The token would enrol {whom}, and expire after {lifetime}."),
         )
-        .detail((!sans.is_empty()).then(|| format!("Certificates get the names {}.", sans.join(", "))))
-        .detail((!grant.is_empty()).then(|| format!("The client gets the grant `{grant}`.")))
+        .detail((!sans.is_empty()).then(|| format!("Certificates get the SANs {}.", sans.join(", "))))
+        .detail((!grant.is_empty()).then(|| format!("The client gets the permission level `{grant}`.")))
         .detail(
             holder.map(
-                |_| "This id is on record already, so this token admits no new key. For that, run the command above with `--replace`.",
+                |_| "This id already exists, so this token cannot enrol a new key. To allow that, run the command above with `--replace`.",
             ),
         );
         let kept = ["role", "node", "names", "lifetime", "uses", "grant"];
@@ -86,7 +86,7 @@ pub(super) async fn create(visit: &Visit) -> Result<Page, Diagnostic> {
     };
     let reply = visit.managers.create_token(request).await?;
     let text =
-        format!("The token admits {whom}; it expires {}.", at(reply.expires_at).relative_to(visit.now));
+        format!("The token enrols {whom}; it expires {}.", at(reply.expires_at).relative_to(visit.now));
     let mut page =
         done("Created a token".to_owned(), command, vec![Message::new("created", Tone::Good, &text)], LIST);
     let secret = Cell::prose(format!("`{}`", reply.token));
@@ -99,7 +99,7 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
     let command = visit.command("token revoke", &[("", &id.to_string())]);
     if is_confirmed(visit) {
         visit.managers.revoke_token(id).await?;
-        let message = Message::new("revoked", Tone::Good, "The token admits nobody any more.");
+        let message = Message::new("revoked", Tone::Good, "The token can no longer be used.");
         return Ok(done(format!("Revoked token {id}"), command, vec![message], LIST));
     }
     let tokens = visit.managers.tokens().await?;
@@ -108,15 +108,15 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
         token.ok_or_else(|| Diagnostic::new(error_code::UNKNOWN_TOKEN, format!("there is no token {id}")))?;
     let text = match token.role.as_str() {
         "service" => {
-            "The token admits nobody any more, and its ACME accounts end. Their certificates stay valid."
+            "The token can no longer be used, and its ACME accounts are deactivated. Their certificates stay valid."
         }
-        _ => "The token admits nobody any more. The nodes that it has admitted stay.",
+        _ => "The token can no longer be used. The nodes that joined with it stay.",
     };
     let mut cells = row(visit, token);
     cells.pop();
     let table = Table { rows: vec![cells], ..Table::new("The token", &HEADINGS[..HEADINGS.len() - 1], "") };
     let form = Form { tone: Tone::Bad, ..confirmation(visit, "Revoke now", &["name"], LIST.1) };
     let blocks =
-        vec![dry_run(vec![Message::new("closed", Tone::Bad, text)]), Block::Table(table), Block::Form(form)];
+        vec![dry_run(vec![Message::new("revoked", Tone::Bad, text)]), Block::Table(table), Block::Form(form)];
     Ok(Page { title: format!("Revoke token {id}?"), command, blocks })
 }

@@ -54,7 +54,7 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
             blocks.push(Block::Messages("", vec![Message::new("broken", Tone::Bad, &broken.to_string())]))
         }
         None if first > unread => {
-            table.note = format!("The hash chain of entries {} to {first} is whole.", unread + 1)
+            table.note = format!("The hash chain of entries {} to {first} is intact.", unread + 1)
         }
         None => {}
     }

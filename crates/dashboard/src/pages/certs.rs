@@ -19,7 +19,7 @@ const ENDED: &str = "-";
 
 pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
     let kind = visit.choice("kind", &KINDS)?;
-    let mut fields = vec![Field::choice("kind", "Of", "nodes and services", &KINDS)];
+    let mut fields = vec![Field::choice("kind", "Of", "nodes and applications", &KINDS)];
     let table = Table::new("", &HEADINGS, "No certificate matches.");
     // The managers apply no filter to the adopted ones.
     let (table, command) = if kind == "adopted" {
@@ -65,7 +65,7 @@ fn selection(visit: &Visit) -> Result<selection::Certs, Diagnostic> {
     };
     match selection {
         _ if !selection.has_nodes() && !selection.has_services() => {
-            Err(invalid("role", &"a service is no node, and has no role"))
+            Err(invalid("role", &"an application certificate belongs to no node, and has no role"))
         }
         selection::Certs { node: Some(_), prefix: Some(_), .. } => {
             Err(invalid("node", &"choose a node, or the beginning of a name"))
@@ -220,13 +220,13 @@ pub(super) async fn one(visit: &Visit, serial: &str) -> Result<Page, Diagnostic>
     );
     let time = |secs| Cell::time(secs, visit.now).below(format::rfc3339(secs));
     let mut facts = vec![
-        ("Holder", holder),
+        ("Owner", holder),
         ("Serial", Cell::prose(format!("`{serial}`"))),
         ("Issued", time(cert.issued_at)),
     ];
     facts.extend((cert.newest && cert.revoked_at.is_none()).then(|| ("Renewal due", time(cert.renew_by))));
     facts.push(("Expires", time(cert.not_after)));
-    let mut blocks = vec![Block::Messages("", vec![message]), Block::Facts("On record", facts)];
+    let mut blocks = vec![Block::Messages("", vec![message]), Block::Facts("In the database", facts)];
     blocks.extend(contents(&cert.der).map(|facts| Block::Facts("In the certificate", facts)));
     Ok(Page {
         title: format!("Certificate of {name}"),
@@ -241,12 +241,12 @@ fn contents(der: &[u8]) -> Option<Vec<(&'static str, Cell)>> {
     let details = cert.details().ok()?;
     let facts = [
         ("Subject", details.subject),
-        ("Names", details.names.join(", ")),
+        ("SANs", details.names.join(", ")),
         ("Issuer", details.issuer),
         ("Purposes", details.purposes.join(", ")),
         ("Key", format!("{}, `{}`", details.key.kind, details.key.hash)),
         ("Fingerprint", format!("`{}`", cert.fingerprint())),
-        ("Revocation lists", details.crl_urls.join(", ")),
+        ("CRLs", details.crl_urls.join(", ")),
     ];
     Some(
         facts

@@ -146,7 +146,7 @@ pub(crate) fn table(visit: &Visit, list: &v1::FlowList, rows: &[Row<'_>]) -> Tab
     let row = |row: &Row<'_>| {
         let is_wanted = row.state >= FlowState::Failing || visit.get("show") == "failed";
         let failure = row.failure.as_ref().filter(|_| is_wanted).map(|(why, at, by)| {
-            Cell::code(why).below(format!("{}; {}, says {by}", why.message, at.relative_to(visit.now)))
+            Cell::code(why).below(format!("{}; {}, reported by {by}", why.message, at.relative_to(visit.now)))
         });
         let link = |[from, to]: [String; 2]| {
             Cell::new("Explain").link(address("/explain", &[("from", &from), ("to", &to)]))
@@ -168,7 +168,7 @@ pub(crate) fn table(visit: &Visit, list: &v1::FlowList, rows: &[Row<'_>]) -> Tab
         ]
     };
     let note = format!(
-        "Made {}. A row that only one end reports is not confirmed. Two numbers are the caller's and the server's.",
+        "Made {}. A row that only one end reports is not confirmed. Where there are two numbers, the first is the caller's and the second the server's.",
         coverage(list)
     );
     Table {

@@ -17,7 +17,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
         Vec::from_iter((!alarms.is_empty()).then(|| Block::Messages("", overview::messages_of(&alarms))));
     blocks.extend([
         Block::Table(visit.paged(managers(visit, &status, &list), None)),
-        Block::Messages("Rotation of the root", rotation(visit, &status)),
+        Block::Messages("Root rotation", rotation(visit, &status)),
         Block::Table(authorities(visit, &status)),
         Block::Facts("Settings", settings(visit, &status)),
     ]);
@@ -76,7 +76,7 @@ fn rotation(visit: &Visit, status: &v1::ClusterStatus) -> Vec<Message> {
             Message::new("under way", Tone::Warning, &text).detail(Some(following)).detail(Some(
                 match company_of(status) {
                     Some(company) if company.is_awaited => {
-                        format!("It waits for the company's answer, or for {}", rotate("--undo"))
+                        format!("It waits for the external CA's answer, or for {}", rotate("--undo"))
                     }
                     Some(company) if company.state == "signed" => rotate("--finish"),
                     _ => format!("{}, or `--undo`", rotate("--finish")),
@@ -88,7 +88,7 @@ fn rotation(visit: &Visit, status: &v1::ClusterStatus) -> Vec<Message> {
     }];
     let lacks = |node: &v1::NodeBehind| {
         let why = match node.files {
-            true => "has the new root, but not in the files of other programs",
+            true => "has the new root, but has not written it to its applications' files",
             false => "does not have the new root yet",
         };
         Message::new("behind", Tone::Warning, &format!("`{}` {why}", short_node(&node.node)))
@@ -124,14 +124,19 @@ fn authorities(visit: &Visit, status: &v1::ClusterStatus) -> Table {
         ]
     };
     let rows = status.roots.iter().map(|root| row("root", root));
-    let rows = rows.chain(status.adopted.iter().map(|root| row("adopted CA", root)));
+    let rows = rows.chain(status.adopted.iter().map(|root| row("imported CA", root)));
     let rows = rows.chain(company_of(status).and_then(|company| signature(visit, company)));
-    let issuers =
-        [("issuer for nodes", &status.issuers), ("issuer for services", &status.issuers_for_services)];
+    let issuers = [
+        ("intermediate CA for nodes", &status.issuers),
+        ("intermediate CA for applications", &status.issuers_for_services),
+    ];
     let issuers = issuers.into_iter().flat_map(|(kind, all)| all.iter().map(move |issuer| (kind, issuer)));
     let issuers = issuers.filter(|(_, issuer)| visit.now <= at(issuer.not_after));
     let rows = rows.chain(issuers.map(|(kind, issuer)| row(kind, issuer))).collect();
-    Table { rows, ..Table::new("Roots and issuers", &["Kind", "Key", "Subject", "State", "Expires"], "") }
+    Table {
+        rows,
+        ..Table::new("Roots and intermediate CAs", &["Kind", "Key", "Subject", "State", "Expires"], "")
+    }
 }
 
 fn company_of(status: &v1::ClusterStatus) -> Option<&v1::CompanySignature> {
@@ -142,12 +147,12 @@ fn signature(visit: &Visit, company: &v1::CompanySignature) -> Option<Vec<Cell>>
     let signed = Certificate::from_der(company.path.first()?).ok()?;
     let (state, tone) = match &company.state[..] {
         "signed" => ("presented", if company.alert.is_some() { Tone::Warning } else { Tone::Good }),
-        "awaited" | "through_former_root" => ("of a former root", Tone::Warning),
+        "awaited" | "through_former_root" => ("of a previous root", Tone::Warning),
         "expired" => ("expired", Tone::Bad),
         _ => ("not presented", Tone::Bad),
     };
     Some(vec![
-        Cell::new("company's signature"),
+        Cell::new("external CA's signature"),
         Cell::mono(signed.key_hash().short()),
         Cell::prose(&signed.subject).below(format!("signed by {}", signed.issuer)),
         Cell::badge(state, tone),
@@ -163,7 +168,9 @@ fn settings(visit: &Visit, status: &v1::ClusterStatus) -> Vec<(&'static str, Cel
                 .map(Lifetime::from_secs);
         facts.push((
             "Lifetimes",
-            format!("{leaf} for nodes and services, {operator} for operators, {issuer} for issuers"),
+            format!(
+                "{leaf} for nodes and applications, {operator} for operators, {issuer} for intermediate CAs"
+            ),
         ));
         facts.push(("Key type", settings.key_type.clone()));
     }
@@ -174,12 +181,12 @@ fn settings(visit: &Visit, status: &v1::ClusterStatus) -> Vec<(&'static str, Cel
         facts.push(("Root key", if root.offline { offline } else { online.to_owned() }));
     }
     let outside = company_of(status).filter(|company| !company.outside.is_empty());
-    facts.extend(outside.map(|company| ("Names that the company excludes", company.outside.join(", "))));
+    facts.extend(outside.map(|company| ("Names that the external CA excludes", company.outside.join(", "))));
     facts.push((
         "Last backup",
         match status.last_backup_at {
             Some(made @ 1..) => ago(made),
-            _ => "none on record: `certus cluster backup FILE`".to_owned(),
+            _ => "none recorded: `certus cluster backup FILE`".to_owned(),
         },
     ));
     facts.push((

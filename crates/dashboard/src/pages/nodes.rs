@@ -128,17 +128,22 @@ pub(super) async fn one(visit: &Visit, name: &str) -> Result<Page, Diagnostic> {
 
 fn facts(visit: &Visit, detail: &v1::NodeDetail, node: &v1::NodeRecord) -> Vec<(&'static str, Cell)> {
     let mut facts = vec![("SPIFFE ID", Cell::prose(format!("`{}`", node.identity)))];
-    facts.extend((!node.sans.is_empty()).then(|| ("Names", Cell::prose(node.sans.join(", ")))));
-    facts.extend((node.grant != Grant::None.to_string()).then(|| ("Grant", Cell::new(&node.grant))));
+    facts.extend((!node.sans.is_empty()).then(|| ("SANs", Cell::prose(node.sans.join(", ")))));
+    facts.extend(
+        (node.grant != Grant::None.to_string()).then(|| ("Permission level", Cell::new(&node.grant))),
+    );
     facts.push(("Joined", Cell::time(node.admitted_at, visit.now)));
     let token = token_of(detail).map(|token| token.to_string());
     facts.extend(
         token.map(|token| {
-            ("Admitted by token", Cell::mono(&token).link(address("/tokens", &[("id", &token)])))
+            ("Joined with token", Cell::mono(&token).link(address("/tokens", &[("id", &token)])))
         }),
     );
     facts.extend(
-        detail.admission.as_ref().map(|one| ("Admitted by", Cell::prose(admission_text(one)).link("/rules"))),
+        detail
+            .admission
+            .as_ref()
+            .map(|one| ("Joined through", Cell::prose(admission_text(one)).link("/rules"))),
     );
     facts.extend(detail.blocks.iter().map(|block| ("Blocked", Cell::prose(block_text(block, visit.now)))));
     facts.extend(node.connected_since.map(|since| ("Connected since", Cell::time(since, visit.now))));

@@ -22,7 +22,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
     let timeline = Block::Timeline(timeline::of(visit, outlook?, &status));
     let mut blocks = vec![Block::Messages("What needs you now", messages_of(&alarms::of(&status)))];
     let left = Vec::from_iter((1..).zip(steps::of(&status)).map(step));
-    blocks.extend((!left.is_empty()).then_some(Block::Messages("What is left to do, in this order", left)));
+    blocks.extend((!left.is_empty()).then_some(Block::Messages("Checklist, in this order", left)));
     blocks.extend([Block::Tiles(tiles(&status)), timeline]);
     Ok(Page { title: "Overview".to_owned(), command: visit.command("cluster status", &[]), blocks })
 }
@@ -49,7 +49,7 @@ pub(super) fn messages_of(all: &[Alarm]) -> Vec<Message> {
 
 fn step((number, step): (u32, &v1::Step)) -> Message {
     let tone = if step.is_planned { Tone::Quiet } else { Tone::Warning };
-    let message = Message::new(&format!("step {number}"), tone, &step.text);
+    let message = Message::new(&format!("task {number}"), tone, &step.text);
     step.commands.iter().fold(message, |message, command| message.detail(Some(format!("`{command}`"))))
 }
 
@@ -100,7 +100,7 @@ pub(super) fn place(kind: Kind) -> (&'static str, &'static str) {
     match kind {
         Kind::RouteRefused | Kind::RouteFails => ("Map", "/map"),
         Kind::RulesSuspended => ("Workloads", "/workloads"),
-        Kind::AdmissionSuspended => ("Admission", "/rules"),
+        Kind::AdmissionSuspended => ("Join rules", "/rules"),
         Kind::SubjectUnsafe | Kind::FormerSubjects => ("Certificates", "/certs"),
         Kind::Away => ("Nodes", "/nodes?state=offline"),
         Kind::Expired
@@ -156,24 +156,28 @@ fn tiles(status: &v1::ClusterStatus) -> Vec<Tile> {
         leader => format!("{} leads", short_node(leader)),
     };
     let offline = match status.offline.len() {
-        0 => "no worker is away".to_owned(),
+        0 => "no worker is offline".to_owned(),
         offline if status.cut.is_some_and(|cut| cut.offline) => {
-            format!("at least {} away", count(offline as u64, "worker"))
+            format!("at least {} offline", count(offline as u64, "worker"))
         }
-        offline => format!("{} away", count(offline as u64, "worker")),
+        offline => format!("{} offline", count(offline as u64, "worker")),
     };
     let root = status.roots.first().map_or(0, |root| root.not_after);
     let root_detail =
         match (status.rotation.as_ref().filter(|one| one.replaced.is_some()), &status.root_state) {
             (Some(rotation), _) => {
-                format!("rotation: {} of {} follow", rotation.following, rotation.following + rotation.behind)
+                format!(
+                    "rotation: {} of {} trust the new root",
+                    rotation.following,
+                    rotation.following + rotation.behind
+                )
             }
             (_, Some(state)) if state.offline => "its key is offline".to_owned(),
             _ => at(root).date(),
         };
     let (backup, backup_detail) = match status.last_backup_at {
         Some(made @ 1..) => (Cell::time(made, now), at(made).date()),
-        _ => (Cell::new("none"), "on record".to_owned()),
+        _ => (Cell::new("none"), "recorded".to_owned()),
     };
     vec![
         Tile { label: "Nodes", value: Cell::new(thousands(status.nodes)).link("/nodes"), detail: offline },

@@ -15,16 +15,16 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
     rules.sort_by_key(|rule| rule.suspended_at.is_none());
     let table = Table {
         rows: rules.iter().map(|rule| row(visit, rule)).collect(),
-        note: "To see which rule admits a token, and why the others do not: `certus admit test --help`"
+        note: "To see which rule matches a JWT, and why the others do not: `certus admit test --help`"
             .to_owned(),
         ..Table::new(
             "",
             &HEADINGS,
-            "There is no rule. To admit CI jobs, machines, pods or people by their tokens: `certus admit add --help`",
+            "There is no join rule. To let CI jobs, machines, pods or people join with their JWTs: `certus admit add --help`",
         )
     };
     let blocks = vec![Block::Table(visit.paged(table, None))];
-    Ok(Page { title: "Admission rules".to_owned(), command: visit.command("admit list", &[]), blocks })
+    Ok(Page { title: "Join rules".to_owned(), command: visit.command("admit list", &[]), blocks })
 }
 
 pub(super) fn row(visit: &Visit, rule: &v1::AdmissionRule) -> Vec<Cell> {
@@ -34,8 +34,11 @@ pub(super) fn row(visit: &Visit, rule: &v1::AdmissionRule) -> Vec<Cell> {
         (audience, true) => format!("people, with the client id {audience}"),
         (audience, false) => format!("with the audience {audience}"),
     };
-    let grant =
-        if rule.role == "client" { format!("with the grant {}, ", rule.grant) } else { String::new() };
+    let grant = if rule.role == "client" {
+        format!("with the permission level {}, ", rule.grant)
+    } else {
+        String::new()
+    };
     let names =
         if rule.names.is_empty() { String::new() } else { format!(", for {}", rule.names.join(", ")) };
     let admitted = rule.admitted.clone().unwrap_or_default();

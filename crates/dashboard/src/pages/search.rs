@@ -86,7 +86,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
             ..table("Certificates", &certs::HEADINGS, found_certs)
         },
         table(
-            "Admission rules",
+            "Join rules",
             &rules::HEADINGS,
             all_rules.iter().filter(|rule| rule.name.starts_with(name)).map(|rule| rules::row(visit, rule)),
         ),
@@ -106,7 +106,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
             .map(Block::Table),
     );
     if blocks.is_empty() {
-        let none = "Nothing begins with this. The search finds nodes, workloads, the names of services, admission rules, serials, tokens and error codes.";
+        let none = "Nothing begins with this. The search finds nodes, workloads, the SANs of application certificates, join rules, serials, tokens and error codes.";
         blocks.push(Block::Table(Table::new("", &[], none)));
     }
     Ok(Page { title: format!("Search: {text}"), command: String::new(), blocks })

@@ -30,18 +30,18 @@ pub(super) const EXPIRED_SERVICES: &str = "/certs?kind=services&show=all&expirin
 
 /// The lanes: the kind in the protocol, its label, its list, and whether that list has filters for the periods.
 const LANES: [(&str, &str, &str, bool); 12] = [
-    ("expired", "Services, not renewed", EXPIRED_SERVICES, false),
+    ("expired", "Applications, not renewed", EXPIRED_SERVICES, false),
     ("worker", "Workers", "/certs?role=worker", true),
     ("manager", "Managers", "/certs?role=manager", true),
-    ("service", "Services", "/certs?held_by=service", true),
-    ("program", "Programs, workloads", "/certs?held_by=worker", true),
-    ("manual", "Renewed by hand", "/certs?held_by=person", true),
-    ("adopted", "Adopted", "/certs?kind=adopted", false),
+    ("service", "ACME clients", "/certs?held_by=service", true),
+    ("program", "Applications of workers, workloads", "/certs?held_by=worker", true),
+    ("manual", "Manually issued", "/certs?held_by=person", true),
+    ("adopted", "Imported", "/certs?kind=adopted", false),
     ("operator", "Operators", "/certs?role=client", true),
     ("token", "Tokens", "/tokens", false),
-    ("issuer", "Issuers", "/managers", false),
+    ("issuer", "Intermediate CAs", "/managers", false),
     ("root", "Roots", "/managers", false),
-    ("signature", "Company's signature", "/managers", false),
+    ("signature", "External CA's signature", "/managers", false),
 ];
 
 pub(super) fn ends(visit: &Visit) -> Vec<i64> {

@@ -62,7 +62,7 @@ fn creation(visit: &Visit) -> Form {
     ];
     if visit.may(Grant::Admin) {
         fields.insert(0, Field::choice("role", "For a", "worker", &["client", "manager"]));
-        fields.push(Field::choice("grant", "Grant of a client", "read", &["operate", "admin"]));
+        fields.push(Field::choice("grant", "Permission level of a client", "read", &["operate", "admin"]));
     }
     Form { title: "Create a join token", fields, ..Form::post("/create-token", "Preview", "") }
 }
@@ -115,8 +115,7 @@ pub(super) async fn accounts(visit: &Visit) -> Result<Page, Diagnostic> {
         })
     };
     let headings = ["Account", "State", "Names", "Challenge", "Contacts", "Created"];
-    let if_empty =
-        "No account matches. ACME clients create one with a token of `certus token create --service`.";
+    let if_empty = "No account matches. ACME clients create one with EAB credentials from `certus token create --service`.";
     let table = visit.list(Table::new("", &headings, if_empty), |after, limit| async move {
         let mut page = visit.managers.account_page(v1::ListRequest { after, limit }).await?;
         page.accounts.sort_by_key(|account| (account.ended_at.is_some(), account.suspended_at.is_none()));

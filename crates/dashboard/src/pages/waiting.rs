@@ -12,8 +12,8 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
     let list = visit.managers.waiting().await?;
     let missing = requests_missing(&list).map(|text| Message::new("incomplete", Tone::Warning, &text));
     let empty = match missing {
-        Some(_) => "Nobody waits at the other managers.",
-        None => "Nobody waits. `certus login` on another machine appears here.",
+        Some(_) => "No request waits at the other managers.",
+        None => "No request waits. A `certus login` on another machine appears here.",
     };
     let mut waiting = list.waiting;
     waiting.retain(|one| one.approved_by.is_empty());

@@ -14,8 +14,7 @@ pub(super) const HEADINGS: [&str; 6] = ["Workload", "Allowed on", "State", "Work
 pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
     let mut rules = visit.managers.workload_rules().await?;
     rules.sort_by_key(WorkloadState::of_rule);
-    let if_empty =
-        "No workload is allowed. To give a program an identity of its own: `certus workload allow --help`";
+    let if_empty = "No workload is allowed. To give an application an identity of its own: `certus workload allow --help`";
     let table = Table {
         rows: rules.iter().map(|rule| row(visit, rule)).collect(),
         ..Table::new("", &HEADINGS, if_empty)

@@ -34,7 +34,10 @@ impl Destination {
             );
         }
         if url.pin.is_some() {
-            return refused("only managers have a pin", "leave out the part after `#`");
+            return refused(
+                "only managers have a root fingerprint in their URL",
+                "leave out the part after `#`",
+            );
         }
         if url.token.is_some() || url.token_file.is_some() {
             return refused(

@@ -408,7 +408,7 @@ impl CredentialTask {
             return;
         }
         let readmission = certus_client::readmission::readmission_hint(&self.identity);
-        let why = removed_diagnostic().hint(format!("to admit it again: {readmission}"));
+        let why = removed_diagnostic().hint(format!("to enrol it again: {readmission}"));
         if let Some(identity) = self.publisher.current().identity().cloned() {
             let marked = self.write(move |dir| dir.mark_removed(identity.leaf())).await;
             if let Some(Err(error)) = marked {

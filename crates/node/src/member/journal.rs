@@ -107,7 +107,7 @@ impl Journal {
         let Some(reached) = send(head, true).await?.reached else { return Ok(false) };
         self.journal.reached = Some(reached);
         self.save_all().await;
-        tracing::info!("the managers were restored, and have this node's journal of withdrawals now");
+        tracing::info!("the managers were restored, and have this node's revocation journal now");
         Ok(true)
     }
 
@@ -136,11 +136,13 @@ impl Journal {
             Ok(true) => {
                 self.is_returned = true;
                 tracing::info!(
-                    "the managers were restored, and were sent this node's journal of withdrawals. After a manager's theft it counts only once the node has joined again: keep its data directory"
+                    "the managers were restored, and were sent this node's revocation journal. After a manager was compromised, the journal counts only once the node has joined again: keep its data directory"
                 );
             }
             Ok(false) => {}
-            Err(error) => tracing::debug!(why = %error.explain(), "the journal was not returned"),
+            Err(error) => {
+                tracing::debug!(why = %error.explain(), "the revocation journal was not sent to the managers")
+            }
         }
     }
 

@@ -89,9 +89,12 @@ pub(crate) fn unusable(node: Option<&SpiffeId>, why: &certus_tls::PublishError) 
         (Some(node), certus_tls::PublishError::Identity(Rejection::IssuerNotActive { .. })) => {
             Diagnostic::new(
                 error_code::ISSUER_NOT_ACTIVE,
-                "the issuer of this node's certificate is distrusted",
+                "the intermediate CA of this node's certificate is distrusted",
             )
-            .hint(format!("a certificate on record is renewed now. Otherwise: {}", readmission_hint(node)))
+            .hint(format!(
+                "if the certificate is in the managers' database, it is renewed now. Otherwise: {}",
+                readmission_hint(node)
+            ))
         }
         _ => why.explain(),
     }

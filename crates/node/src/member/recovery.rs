@@ -140,14 +140,14 @@ impl Recovery {
         self.enforced.send_modify(|enforced| enforced.is_paused = false);
         match joined {
             Ok((manager, joined)) => {
-                tracing::info!(manager, "joined again with a fresh token");
+                tracing::info!(manager, "joined again with a fresh JWT");
                 Some(joined)
             }
             Err(JoinError::NoAddress) => None,
             Err(error) => {
                 let why = error.explain();
                 tracing::warn!(code = %why.code, %why, hint = why.hint,
-                    "cannot join again with a fresh token");
+                    "cannot join again with a fresh JWT");
                 None
             }
         }

@@ -181,14 +181,14 @@ impl Explain for RenewError {
 /// Returns the hint for a node whose certificate has expired.
 pub(crate) fn expired_hint(id: &NodeId) -> String {
     format!(
-        "with --oidc it joins again once a rule admits its token. Otherwise a manager renews it within some weeks \
-         after its expiry; if not, on an operator's machine: certus approve {id}. If a restore has lost \
-         this certificate: certus token create --id {id} --replace"
+        "with --oidc it joins again once a join rule matches its JWT. Otherwise a manager renews it for some \
+         weeks after its expiry; after that, on an operator's machine: certus approve {id}. If a restore has \
+         lost this certificate: certus token create --id {id} --replace"
     )
 }
 
 /// Returns the diagnostic of a node that was removed.
 pub(crate) fn removed_diagnostic() -> Diagnostic {
     Diagnostic::new(error_code::REMOVED, "this node was removed from the cluster")
-        .hint("to admit it again: certus token create --id ID --replace, then start it with that token")
+        .hint("to enrol it again: certus token create --id ID --replace, then start it with that token")
 }

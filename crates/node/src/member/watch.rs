@@ -102,7 +102,7 @@ pub(crate) async fn run(
             match stop.run_until_cancelled(journal.give_back(&api, kept)).await {
                 Some(Ok(true)) => continue,
                 Some(Err(error)) => {
-                    tracing::debug!(why = %error.explain(), "the journal was not returned");
+                    tracing::debug!(why = %error.explain(), "the revocation journal was not sent to the managers");
                     stop.run_until_cancelled(
                         journal.give_back_without_certificate(&api.addresses(), &credentials),
                     )
@@ -241,9 +241,9 @@ async fn watch_once(
         let manager = stream.address();
         tracing::info!(
             manager,
-            "the issuer of this manager is not known here: looking for a known one first"
+            "the intermediate CA of this manager is not known here: looking for a known one first"
         );
-        stream.leave("the issuer of its certificate is not known here");
+        stream.leave("the intermediate CA of its certificate is not known here");
         return StreamEnd::ReselectManager;
     }
     if events.send(CredentialEvent::Watch(WatchEvent::Opened(issuer))).await.is_err() {

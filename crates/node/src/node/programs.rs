@@ -50,8 +50,7 @@ fn can_replace(file: &Path) -> bool {
 /// Returns why a worker that starts with these programs is not ready yet.
 pub(super) fn awaited(programs: &Programs) -> Option<Diagnostic> {
     let has_files = !programs.plan.certificates.is_empty() || programs.plan.publish.is_some();
-    has_files
-        .then(|| Diagnostic::new(error_code::DELIVERY, "other programs do not have their first files yet"))
+    has_files.then(|| Diagnostic::new(error_code::DELIVERY, "applications do not have their first files yet"))
 }
 
 impl Node {

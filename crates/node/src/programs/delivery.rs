@@ -134,7 +134,7 @@ impl Delivery {
             }
             sleep(LOCK_POLL).await;
         }
-        Err(Diagnostic::new(error_code::DIRECTORY_IN_USE, "another delivery does not end").hint("stop it"))
+        Err(Diagnostic::new(error_code::DIRECTORY_IN_USE, "another delivery does not finish").hint("stop it"))
     }
 
     /// `has_waited` is true if the holder of the lock has had time to write its process id there.

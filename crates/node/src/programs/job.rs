@@ -176,10 +176,10 @@ impl Job {
     fn explain_other(&self, check: &CheckSpec, expected: &Leaf, served: &Leaf) -> Diagnostic {
         let hint = match self.then {
             Some(_) => {
-                "`then` is repeated, with growing pauses; if that does not help, see the program's log: its configuration must name these files"
+                "`then` is repeated, with growing pauses; if that does not help, see the application's log: its configuration must name these files"
             }
             None => {
-                "reload the program, or give the entry a `then`; the program's configuration must name these files"
+                "reload the application, or give the entry a `then`; the application's configuration must name these files"
             }
         };
         let short = |leaf: &Leaf| {
@@ -206,7 +206,7 @@ fn may_be_stopped(error: &RunError) -> bool {
 /// The message leaves out the command, which may contain a password.
 fn explain_command(error: &RunError) -> Diagnostic {
     let why = Diagnostic::new(error_code::DELIVERY, "the command in `then` failed");
-    error.add_to(why).hint("start the program, or correct the command; it is repeated until it succeeds")
+    error.add_to(why).hint("start the application, or correct the command; it is repeated until it succeeds")
 }
 
 #[cfg(test)]

@@ -171,7 +171,7 @@ impl Reloads {
             has_ended = true;
             let runs_again = ran.is_none() && job.pending(record).is_some();
             if runs_again {
-                tracing::info!(name, "`then` runs again, because the program may have missed a reload");
+                tracing::info!(name, "`then` runs again, because the application may have missed a reload");
                 *step = Step::Due;
             }
             runs_again
@@ -211,7 +211,7 @@ fn with_hint(why: Diagnostic) -> Diagnostic {
         error_code::HANDSHAKE_FAILED => {
             "correct `address` and `starttls` of the check; it needs TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20"
         }
-        _ => "start the program, or correct `address` and `starttls` of the check",
+        _ => "start the application, or correct `address` and `starttls` of the check",
     };
     why.hint(hint)
 }

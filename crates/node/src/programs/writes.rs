@@ -117,7 +117,7 @@ impl Writes {
             let Some(record) = records.get_mut(name) else { continue };
             record.is_busy = true;
             if running.since.elapsed() > WRITE_MAX && record.why() != Some(explain_hang()) {
-                tracing::warn!(name, "a write does not end; the other entries are delivered");
+                tracing::warn!(name, "a write hangs; the other entries are delivered");
                 record.set(State::Failed, Some(explain_hang()));
                 is_new = true;
             }

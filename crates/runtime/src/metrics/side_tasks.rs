@@ -72,12 +72,12 @@ impl SideTasks {
         );
         registry.register(
             "program_failing",
-            "1 while a program or workload does not get or does not use its current certificate",
+            "1 while an application or workload does not get or does not use its current certificate",
             self.program_failing.clone(),
         );
         registry.register(
             "program_expiry_timestamp_seconds",
-            "When the certificate that a program or workload uses expires, Unix time",
+            "When the certificate that an application or workload uses expires, Unix time",
             self.program_expiry.clone(),
         );
         registry.register("sds_rejected", "Secrets that Envoy has rejected", self.sds_rejected.clone());

@@ -25,7 +25,7 @@ impl AcmeServer {
         secret: Option<&SecretUrl>,
     ) -> Result<Answer, Problem> {
         let Sender::Key(key) = &request.sender else {
-            return Err(Problem::malformed("a new account is requested with its key, `jwk`"));
+            return Err(Problem::malformed("a request for a new account must contain its key as `jwk`"));
         };
         let payload = request.payload()?;
         let only_existing = only_existing(&payload);

@@ -109,7 +109,7 @@ impl AcmeServer {
         if account.map_err(|error| unavailable(&error))?.is_some() {
             return Err(Problem::new(
                 ProblemKind::BadCsr,
-                "the key of the certificate is that of an account",
+                "the certificate must not use the key of an ACME account",
             ));
         }
         let request = ServiceRequest {

@@ -51,7 +51,7 @@ pub(super) fn refusal_problem(urls: &Urls, refusal: &Refusal) -> Problem {
         // RFC 8555 §7.3.6.
         ServiceRefusal::AccountEnded { .. } => {
             let detail = format!(
-                "{refusal}. Remove it from the client (`certbot unregister`, or delete its files), and register with a new token"
+                "{refusal}. Remove it from the client (`certbot unregister`, or delete its files), and register with new EAB credentials"
             );
             Problem::new(ProblemKind::Unauthorized, detail).with_status(401)
         }
@@ -90,10 +90,11 @@ pub(super) fn rejected_identifier(names: &[San], permitted: &[TokenName]) -> Pro
     let permitted: Vec<String> = permitted.iter().map(TokenName::to_string).collect();
     let permitted = permitted.join(", ");
     let list: Vec<String> = names.iter().map(San::to_string).collect();
-    let detail = format!("this account may not have {}; its token permits {permitted}", list.join(", "));
+    let detail =
+        format!("this account may not have {}; its EAB credentials permit {permitted}", list.join(", "));
     let mut problem = Problem::new(ProblemKind::RejectedIdentifier, detail);
     if names.len() > 1 {
-        let each = names.iter().map(|name| (name.clone(), format!("the token permits {permitted}")));
+        let each = names.iter().map(|name| (name.clone(), format!("the EAB credentials permit {permitted}")));
         problem.names = each.collect();
     }
     problem

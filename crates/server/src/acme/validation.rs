@@ -135,8 +135,8 @@ impl Validator {
             };
             if let Some(why) = why {
                 return refuse(format!(
-                    "{host} leads to {address}, {why}: managers do not connect there; an account of a token with \
-                     --proven needs no challenge"
+                    "{host} leads to {address}, {why}: managers do not connect there; an account whose EAB \
+                     credentials have --proven needs no challenge"
                 ));
             }
         }

@@ -209,13 +209,13 @@ pub fn decide(call: &str, caller: Option<&CallerRights>) -> Result<(), Diagnosti
             let hint = match caller.identity.role {
                 Role::Client => {
                     format!(
-                        "ask an admin: certus cluster operators grant {} {needed}; after a login by a rule, the rule gives the grant. If no admin is left: certus cluster operators create, on a manager's machine",
+                        "ask an admin: certus cluster operators grant {} {needed}; after a login through a join rule, the rule sets the permission level. If no admin is left: certus cluster operators create, on a manager's machine",
                         caller.identity.id
                     )
                 }
                 Role::Worker | Role::Manager => "run the command as an operator: certus login".to_owned(),
             };
-            Err(refused(&format!("grant {needed}"), &format!("grant {has}")).hint(hint))
+            Err(refused(&format!("permission level {needed}"), &format!("permission level {has}")).hint(hint))
         }
         (Requirement::Manager, _) if !caller.is_manager => {
             Err(refused("one of the cluster's managers", "a node that is not a manager"))

@@ -387,7 +387,7 @@ impl v1::cluster_server::Cluster for Cluster {
         let (node, grant) = self.grant_change(request.get_ref())?;
         let (_, effects) =
             self.commit(Command::SetGrant { node: node.clone(), grant, by: by.clone() }).await?;
-        info!(%node, %grant, %by, "the grant of an operator was changed");
+        info!(%node, %grant, %by, "the permission level of an operator was changed");
         Ok(Response::new(v1::SetGrantReply {
             node: node.to_string(),
             effects: crate::effects::to_wire(&effects),
@@ -450,7 +450,7 @@ impl Cluster {
     async fn catch_up_for(&self, name: &str) -> Result<(), Status> {
         let state = &self.context.state;
         if state.may_lag() && self.find(name).is_err() && !state.catch_up().await {
-            let message = format!("this manager does not know `{name}`, and has no majority to ask");
+            let message = format!("this manager does not know `{name}`, and has no quorum to ask");
             return Err(match self.context.managers.require_majority().await {
                 Err(StateError::Explained(why)) => refuse(&Diagnostic { message, ..why }),
                 _ => refuse(&StateError::Behind),
@@ -476,7 +476,7 @@ impl Cluster {
             let mut hint = "certus manager list shows the managers there are".to_owned();
             if self.was_restored().is_ok_and(|was| was) {
                 hint += &format!(
-                    ". If it is newer than the restored data, and was stolen: certus manager remove {name} --compromised --unrecorded"
+                    ". If it is newer than the restored data, and was compromised: certus manager remove {name} --compromised --unrecorded"
                 );
             }
             refuse(&diagnostic.compared("a manager's id", name).hint(hint))

@@ -159,7 +159,7 @@ impl Cluster {
             Some(Named::Adopted(cert)) => {
                 let message = format!("the cluster has no copy of the certificate of `{}`", cert.name);
                 let diagnostic = Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, message)
-                    .fact("issued by", "the adopted CA")
+                    .fact("issued by", "the imported CA")
                     .hint("certus cert info FILE; certus cert list --adopted shows the record");
                 return Err(refuse(&diagnostic));
             }

@@ -36,7 +36,7 @@ pub(super) async fn certify(
         None => {
             return Err(Diagnostic::new(
                 error_code::BAD_MESSAGE,
-                "the request names neither a program nor a workload",
+                "the request names neither an application nor a workload",
             ));
         }
     };
@@ -89,12 +89,12 @@ async fn require_current(context: &ManagerContext, node: &SpiffeId, peer: &Peer)
         return Ok(());
     }
     let message =
-        format!("{} gets no certificates for other programs until it has a current one of its own", node.id);
+        format!("{} gets no certificates for applications until it has a current one of its own", node.id);
     Err(match is_recorded {
         true => Diagnostic::new(error_code::ISSUER_NOT_ACTIVE, message)
-            .fact("because", "its issuer is distrusted"),
+            .fact("because", "its intermediate CA is distrusted"),
         false => Diagnostic::new(error_code::UNKNOWN_NODE, message)
-            .fact("because", "its certificate is not on record")
+            .fact("because", "its certificate is not in the database")
             .hint("after a restore, an admin runs: certus approve --restored"),
     })
 }
@@ -140,13 +140,13 @@ async fn issue(
     let by = request.holder.requester().map(|by| by.id.to_string());
     match context.services.issue_at(now, request, lineage).await {
         Ok((cert, der)) => {
-            debug!(by, serial = %cert.serial, "a certificate for another program was issued");
+            debug!(by, serial = %cert.serial, "a certificate for an application was issued");
             context.services.chain_of(&cert, der)
         }
         Err(error) => {
             let explanation = error.explain();
             context.metrics.refused(explanation.code);
-            info!(by, %explanation, "a certificate for another program was refused");
+            info!(by, %explanation, "a certificate for an application was refused");
             Err(error)
         }
     }

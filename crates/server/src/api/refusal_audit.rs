@@ -70,7 +70,7 @@ impl RefusalAudit {
         let command = LifeCycleCommand::RecordRefusal { call, why, by: by.clone() }.into();
         let recorded = requester::serve(Some(caller.requester()), self.context.state.propose(&command)).await;
         if let Err(failed) = recorded {
-            debug!(%by, explanation = %failed.explain(), "a refusal is not on the audit record");
+            debug!(%by, explanation = %failed.explain(), "a refusal was not written to the audit log");
         }
     }
 }

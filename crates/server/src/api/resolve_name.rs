@@ -38,12 +38,12 @@ impl Named {
             Named::Adopted(cert) => {
                 let certus_pki::CertId { issuer, serial } = cert.cert;
                 format!(
-                    "{serial}, the certificate of `{}` from the adopted CA with the key {}",
+                    "{serial}, the certificate of `{}` from the imported CA with the key {}",
                     cert.name,
                     issuer.short()
                 )
             }
-            Named::Service(cert) => format!("{}, a certificate of a service", cert.cert.serial),
+            Named::Service(cert) => format!("{}, an application certificate", cert.cert.serial),
         }
     }
 }
@@ -184,10 +184,10 @@ pub(crate) fn find(view: &dyn View, name: &str) -> Result<Result<Named, Diagnost
     Ok(found.pop().ok_or_else(|| {
         Diagnostic::new(error_code::UNKNOWN_NODE, format!("no node and no certificate is called `{shown}`"))
             .compared(
-                "a node's id, ROLE/ID, or a serial: whole, its first 8 digits, or as lists show it",
+                "a node's id, ROLE/ID, or a serial: in full, its first 8 digits, or as `certus cert list` shows it",
                 shown,
             )
-            .hint("certus cert list --all; to keep out an id that is not on record: certus block add ROLE/ID")
+            .hint("certus cert list --all; to keep out an id that is not in the database: certus block add ROLE/ID")
     }))
 }
 
@@ -257,7 +257,7 @@ pub(crate) fn node(view: &dyn View, name: &str) -> Result<Result<Box<NodeRecord>
 
 /// Returns the error for a certificate of the adopted CA or of a service where a node is needed.
 pub(crate) fn not_a_node(name: &str) -> Diagnostic {
-    let message = format!("`{name}` is the name of a certificate, and of no node");
+    let message = format!("`{name}` is the name of a certificate, not of a node");
     Diagnostic::new(error_code::UNKNOWN_NODE, message)
         .hint("`certus cert info NAME` shows a certificate, and `certus node list` the nodes")
 }
@@ -290,10 +290,10 @@ pub(crate) fn issuers(
         let shown = shorten(text, 80);
         return Ok(Err(Diagnostic::new(
             error_code::UNKNOWN_CERTIFICATE,
-            format!("no issuer is called `{shown}`"),
+            format!("no intermediate CA is called `{shown}`"),
         )
-        .compared("the beginning of an issuer's key hash, or a manager's id", shown)
-        .hint("certus cluster status lists the issuers")));
+        .compared("the beginning of an intermediate CA's key hash, or a manager's id", shown)
+        .hint("certus cluster status lists the intermediate CAs")));
     }
     Ok(Ok(found))
 }

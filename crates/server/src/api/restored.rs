@@ -168,17 +168,17 @@ pub(super) fn hold_on(
     };
     if restore.hold.is_some() && journal::is_before_recorded(view, operator, cert)? {
         let message = format!(
-            "this certificate only reads: a later one of {} was recorded after a restore",
+            "this certificate is read-only, because a newer certificate of {} was recorded after a restore",
             operator.identity.id
         );
         return Ok(Some(Diagnostic::new(error_code::RESTORE_WAITS, message).hint(
-            "use the later one, or get an identity of your own: certus login URL --force --id NEW-ID",
+            "use the newer certificate, or get an identity of your own: certus login URL --force --id NEW-ID",
         )));
     }
     if journal::holds(&restore, operator) {
-        let message = "the managers were restored: operators may have been removed after the backup, and change nothing until the restore is approved";
+        let message = "the managers were restored. Operators may have been removed after the backup, so they cannot change anything until the restore is approved";
         return Ok(Some(Diagnostic::new(error_code::RESTORE_WAITS, message).hint(
-            "the operator who ran the restore, or a new admin, runs: certus approve --restored. For a new admin: certus cluster operators create --data-dir DIR on a manager's machine, or request an operator's token in Kubernetes",
+            "an admin who was created by the restore or since runs: certus approve --restored. To create one: certus cluster operators create --data-dir DIR on a manager's machine, or request an operator's token in Kubernetes",
         )));
     }
     let refusal = || Refusal::from(RuleRefusal::Unconfirmed { admin: operator.identity.clone() }).explain();
@@ -242,37 +242,38 @@ fn recovered(
 fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdrawal, StoreError> {
     let remedy = match &entry.withdrawal {
         Withdrawal::Grant { node, grant } if certus_ca::node(view, node)?.is_some_and(|own| own.grant < *grant) => {
-            Some(format!("a worker that knew less has lowered it; if that is wrong: certus cluster operators grant {} {grant}", node.id))
+            Some(format!("a worker with an outdated journal has lowered the permission level; if that is wrong: certus cluster operators grant {} {grant}", node.id))
         }
         Withdrawal::Block { target, block: None } if certus_ca::block(view, target)?.is_some() => {
-            Some("a worker that knew less has set it again; if that is wrong: certus block list, then certus block remove".to_owned())
+            Some("a worker with an outdated journal has set the block again; if that is wrong: certus block list, then certus block remove".to_owned())
         }
         Withdrawal::AdmissionRule { name, left } => Some(match certus_ca::admission_rule(view, name)? {
-            Some(own) if own.suspended_at.is_some() => "after a check: certus admit confirm --unchanged-since TIME".to_owned(),
-            Some(_) => format!("an admin has set {name} again since the restore; check it with certus admit list. Nodes that an outdated text has admitted meanwhile are revoked: start them again"),
-            None if left.is_none() => format!("{name} is removed again, also if it was set since the restore, and who has got a certificate by it since then is revoked. A copy under another name stays"),
-            None => format!("its former version is removed, with any edit since the restore, and who has got a certificate by it since then is revoked. A copy under another name stays. Add the current one, and start those nodes again: certus admit add {name} …"),
+            Some(own) if own.suspended_at.is_some() => "check the rule, then run: certus admit confirm --unchanged-since TIME".to_owned(),
+            Some(_) => format!("an admin has set {name} again since the restore; check it with certus admit list. Nodes that joined through an outdated version of the rule are revoked: start them again"),
+            None if left.is_none() => format!("{name} is removed again, even if it was set since the restore. Everybody who got a certificate through it since then is revoked. A copy under another name stays"),
+            None => format!("the rule's old version is removed, with any edit since the restore. Everybody who got a certificate through it since then is revoked. A copy under another name stays. Add the current version, and start those nodes again: certus admit add {name} …"),
         }),
         Withdrawal::WorkloadRule { workload, nodes, .. } if certus_ca::workload_rules(view, Some(workload))?.iter().any(|own| own.nodes == *nodes && own.suspended_at.is_none()) => {
             Some(format!("it was allowed again since the restore; if that is wrong: certus workload forbid {workload}"))
         }
         Withdrawal::UserNames { .. } => Some(
-            "a blocked address refuses the logins that lack it. If a rule with that client and scope was lost, add it again: certus admit add …".to_owned(),
+            "while an address is blocked, logins that lack this claim are refused. If a rule with that client and scope was lost, add it again: certus admit add …".to_owned(),
         ),
-        Withdrawal::WorkloadRule { left: Some(_), .. } => Some("after a check: certus workload confirm --unchanged-since TIME".to_owned()),
+        Withdrawal::WorkloadRule { left: Some(_), .. } => Some("check the rule, then run: certus workload confirm --unchanged-since TIME".to_owned()),
         Withdrawal::Account { left: Some(left), .. } if left.incidents.is_empty() => {
-            Some("the account is ended; give its client a new token: certus token create --service".to_owned())
+            Some("the account is deactivated; give its client new EAB credentials: certus token create --service".to_owned())
         }
-        Withdrawal::Account { left: Some(_), .. } => Some("after a check: certus acme confirm --unchanged-since TIME".to_owned()),
+        Withdrawal::Account { left: Some(_), .. } => Some("check the account, then run: certus acme confirm --unchanged-since TIME".to_owned()),
         Withdrawal::Block { target: BlockTarget::Id(node), block: Some(block) } if node.role == Role::Manager && block.reason == Reason::KeyCompromise => {
-            Some("it had a root's key, unless that was offline at the time of the theft and no rotation was undone or lost. If you have not done so since the restore: certus cluster root rotate --compromised --yes".to_owned())
+            Some("this manager had a root key, unless the key was offline at the time of the compromise and no rotation was undone or lost. If you have not replaced the root since the restore: certus cluster root rotate --compromised --yes".to_owned())
         }
         Withdrawal::Token { token, is_revoked: false, .. } => {
-            Some(format!("it gives only what it gave both before and after, which may be no name. To give more: certus token set {token} --san NAME"))
+            Some(format!("the token now permits only what it permitted both before and after the change, which may be no SAN. To add one: certus token set {token} --san NAME"))
         }
         Withdrawal::Root { .. } => Some(
-            "that root is lost, and so are the revocation lists for the certificates below it: issue those by hand again, and run the ACME clients. \
-             Programs that trust only that root need: certus cluster bundle --output ca.crt --force"
+            "that root is lost, and so are the CRLs for the certificates below it. Reissue the manually \
+             issued certificates, and run the ACME clients. Applications that trust only that root need: \
+             certus cluster bundle --output ca.crt --force"
                 .to_owned(),
         ),
         _ => None,

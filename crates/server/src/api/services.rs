@@ -69,7 +69,7 @@ pub(super) async fn create_token(
         let key = context.services.token_secret(&token).map_err(|error| error.explain())?;
         created.hmac_key = Base64UrlUnpadded::encode_string(&key[..]);
     }
-    info!(%token, %by, %expires_at, "token for ACME clients created");
+    info!(%token, %by, %expires_at, "EAB credentials created");
     // The secret is shown once, so no error may follow.
     created.not_ready = not_ready(context).await.unwrap_or_default();
     if let Some(directory) = context.acme.get().and_then(Option::as_ref).and_then(|acme| acme.directory.get())
@@ -175,9 +175,11 @@ pub(super) async fn request_renewal(
             .hint(format!("a new pod gets a new one: kubectl -n {namespace} delete pod {name}")));
     }
     if let ServiceHolder::Manual { .. } = &cert.holder {
-        return Err(Diagnostic::new(error_code::USAGE, "this certificate is renewed by hand").hint(
-            "issue it again, and install it: certus cert sign --cluster, or certus cert issue --cluster",
-        ));
+        return Err(Diagnostic::new(
+            error_code::USAGE,
+            "this certificate was issued manually, so nothing can be asked to renew it",
+        )
+        .hint("issue it again, and install it: certus cert sign --cluster, or certus cert issue --cluster"));
     }
     let mut certs = context
         .state
@@ -189,7 +191,10 @@ pub(super) async fn request_renewal(
             context.services.propose(ServiceCommand::RequestRenewal { cert, by: by.clone() }).await;
         requested.map_err(|error| match done {
             0 => error.explain(),
-            _ => error.explain().after("some holders of this name are asked to renew", "repeat the command"),
+            _ => error.explain().after(
+                "some owners of certificates with this name were asked to renew",
+                "repeat the command",
+            ),
         })?;
     }
     Ok(())

@@ -138,7 +138,7 @@ pub enum BackupError {
     },
     /// The backup is written, but the cluster has not confirmed it.
     #[error(
-        "the backup is written, but it may lack the latest changes, and its time is not on record: {why}"
+        "the backup is written, but it may lack the latest changes, and its time was not recorded: {why}"
     )]
     NotRecorded {
         /// The manager's message.
@@ -178,7 +178,7 @@ pub enum BackupError {
         error: io::Error,
     },
     /// A manager to be distrusted is not among the backup's other managers.
-    #[error("{id} is none of the other managers in the backup")]
+    #[error("{id} is not one of the other managers in the backup")]
     UnknownManager {
         /// Its id.
         id: NodeId,
@@ -279,7 +279,7 @@ impl Explain for BackupError {
             BackupError::Keys(error @ (KeysError::RootOffline { .. } | KeysError::RootNotHere { .. })) => {
                 error
                     .explain()
-                    .fact("needed", "to sign a new issuer, because those in the backup expire too soon")
+                    .fact("needed", "to sign a new intermediate CA, because those in the backup expire too soon")
                     .hint("use a newer backup, or add --root-key FILE if the root's key was offline")
             }
             BackupError::NoScratch { error, .. } => new(error_code::FILE)

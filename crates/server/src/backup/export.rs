@@ -73,7 +73,7 @@ async fn record_backup(State(Exporter { context, .. }): State<Exporter>) -> Resp
     match recorded.await {
         Ok(()) => StatusCode::OK.into_response(),
         Err(error) if error.explain().code == certus_pki::error_code::QUORUM => {
-            (StatusCode::SERVICE_UNAVAILABLE, "no majority of the managers answers").into_response()
+            (StatusCode::SERVICE_UNAVAILABLE, "no quorum of the managers answers").into_response()
         }
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.explain().message).into_response(),
     }
@@ -314,7 +314,7 @@ fn secrets(dir: &ManagerDir) -> Result<Secrets, BackupError> {
         }
         std::thread::sleep(Duration::from_millis(50));
     }
-    Err(BackupError::Refused { why: "the manager's issuer is being replaced; try again".into() })
+    Err(BackupError::Refused { why: "the manager's intermediate CA is being replaced; try again".into() })
 }
 
 /// Fails if a restore would lack a key. Such a backup must not replace a good one.

@@ -54,7 +54,7 @@ impl RevocationLists {
         let mut due = Vec::new();
         for ca in self.without_key(&catalogue).map_err(|error| error.explain())? {
             let Some(list) = self.store.list(&ca.key_hash) else {
-                due.push(format!("{}: no list", ca.certificate.subject));
+                due.push(format!("{}: no CRL", ca.certificate.subject));
                 continue;
             };
             let unlisted =
@@ -98,8 +98,8 @@ impl RevocationLists {
     pub(crate) fn begin_upload(&self, caller: &SpiffeId) -> Result<Upload<'_>, Diagnostic> {
         let is_first = self.uploads.lock().insert(caller.clone());
         is_first.then(|| Upload(self, caller.clone())).ok_or_else(|| {
-            Diagnostic::new(error_code::UNAVAILABLE, format!("{caller} is sending lists already"))
-                .hint("try again when that has ended")
+            Diagnostic::new(error_code::UNAVAILABLE, format!("{caller} is already sending CRLs"))
+                .hint("try again when it has finished")
         })
     }
 
@@ -122,14 +122,14 @@ impl RevocationLists {
             let refused = |why: &str| {
                 Diagnostic::new(
                     error_code::LIST_MISSING,
-                    format!("the list of {} {why}", ca.certificate.subject),
+                    format!("the CRL of {} {why}", ca.certificate.subject),
                 )
             };
             let now = self.managers.state.now();
             let at = if supply == Supply::Returned { now.min(list.this_update) } else { now };
             list.check_current(at).map_err(|error| error.explain())?;
             if !list.not_understood.is_empty() {
-                return Err(refused("is a delta list, or covers only a part of its certificates"));
+                return Err(refused("is a delta CRL, or covers only a part of its certificates"));
             }
             let last = self.store.list(&ca.key_hash);
             let is_published = |serial| last.as_ref().is_some_and(|last| last.long.entry(serial).is_some());
@@ -138,14 +138,14 @@ impl RevocationLists {
             if let Some((serial, name)) = self.first_valid(ca, lacking).map_err(|error| error.explain())? {
                 let why =
                     refused("lacks a revocation").fact("certificate", format!("{name}, serial {serial}"));
-                return Err(why.hint("revoke it at that CA too, and sign a new list"));
+                return Err(why.hint("revoke it at that CA too, and sign a new CRL"));
             }
             let new = SignedList::new(ca.key_hash, list, None)
                 .ok_or_else(|| refused("has a CRL number above 64 bits"))?;
             if let Some(last) = last.filter(|last| last.number >= new.number && last.long != new.long) {
                 let why = refused("is not newer than the published one")
                     .compared(format!("a CRL number above {}", last.number), new.number);
-                return Err(why.hint("sign it again, or raise the number in the CA's file `crlnumber`: the adoption may have used one"));
+                return Err(why.hint("sign it again, or raise the number in the CA's file `crlnumber`: the import may have used one"));
             }
             accepted.push(new);
         }

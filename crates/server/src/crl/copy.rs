@@ -72,7 +72,7 @@ impl RevocationLists {
         };
         self.away.lock().remove(&member);
         let accepted = self.accept(&answer.into_inner()).await.unwrap_or_else(|why| {
-            tracing::warn!(member, code = %why.code, %why, "a manager sent a revocation list that cannot be used");
+            tracing::warn!(member, code = %why.code, %why, "a manager sent a CRL that cannot be used");
             false
         });
         if !accepted {
@@ -160,7 +160,7 @@ impl RevocationLists {
             let Some(ca) = catalogue.ca(&list.ca) else { continue };
             if list.short.iter().chain([&list.long]).any(|crl| crl.check_signed_by(&ca.certificate).is_err())
             {
-                tracing::warn!(ca = %list.ca, "a stored revocation list is damaged, and is fetched again");
+                tracing::warn!(ca = %list.ca, "a stored CRL is damaged, and is fetched again");
                 self.store.discard(list);
             }
         }
@@ -195,7 +195,7 @@ impl RevocationLists {
             };
             let short = (!list.short_der.is_empty()).then(|| verified(&list.short_der)).transpose()?;
             let signed = SignedList::new(ca.key_hash, verified(&list.der)?, short);
-            let no_number = || Diagnostic::new(error_code::BAD_MESSAGE, "a revocation list without a number");
+            let no_number = || Diagnostic::new(error_code::BAD_MESSAGE, "a CRL without a number");
             self.accept_responder(&catalogue, &list.responder);
             self.store.put_list(signed.ok_or_else(no_number)?);
         }

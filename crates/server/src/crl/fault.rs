@@ -18,7 +18,7 @@ impl RevocationLists {
     /// Returns the first fault; one of this manager's own lists comes first. Adopted CAs have their own alarm.
     pub(crate) fn fault(&self, now: UnixTime) -> Option<ListFault> {
         if let Some(why) = self.signing_fault.lock().clone() {
-            let message = format!("it cannot sign its revocation lists: {}", why.message);
+            let message = format!("it cannot sign its CRLs: {}", why.message);
             return Some(ListFault { why: Diagnostic { message, ..why }, is_own: true });
         }
         let catalogue = self.last_catalogue().ok()?;
@@ -37,15 +37,14 @@ impl RevocationLists {
         };
         let hint = match &ca.manager {
             _ if ca.is_root && ca.is_frozen => {
-                "give other programs the current root: certus cluster bundle --output ca.crt --force"
-                    .to_owned()
+                "give applications the current root: certus cluster bundle --output ca.crt --force".to_owned()
             }
             _ if catalogue.is_offline_root(&ca.key_hash) => {
                 "let the root sign a new one: certus cluster root bring-online FILE --data-dir DIR".to_owned()
             }
             Some(manager) if ca.is_frozen => {
                 format!(
-                    "nobody can sign another. Renew its certificates, or end that issuer, which has further effects: certus manager remove {} --compromised --dry-run",
+                    "no key is left to sign a new CRL. Renew the certificates of this intermediate CA, or distrust it, which has further effects: certus manager remove {} --compromised --dry-run",
                     manager.id
                 )
             }
@@ -55,7 +54,7 @@ impl RevocationLists {
             None => "the leader replaces it by itself".to_owned(),
         };
         let message = format!(
-            "the revocation list of `{}` {what}: programs that check lists refuse its certificates",
+            "the CRL of `{}` {what}: applications that check CRLs refuse its certificates",
             ca.certificate.common_name()
         );
         Some(ListFault { why: Diagnostic::new(error_code::LIST_MISSING, message).hint(hint), is_own })

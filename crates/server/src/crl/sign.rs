@@ -46,7 +46,7 @@ impl RevocationLists {
                 Ok(false) => failures + 1,
                 Err(failed) => {
                     if (failures + 1_u32).is_power_of_two() {
-                        tracing::warn!(explanation = %failed.explain(), "the revocation lists could not be signed");
+                        tracing::warn!(explanation = %failed.explain(), "the CRLs could not be signed");
                     }
                     failures + 1
                 }

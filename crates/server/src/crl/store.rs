@@ -153,7 +153,7 @@ impl ListStore {
     fn write(&self, ca: &Sha256, extension: &str, der: &[u8]) {
         if let Err(error) = blocking(|| list_files::write(&self.path, ca, extension, der)) {
             // The CRL is still served from memory.
-            tracing::warn!(%error, "a revocation list could not be stored");
+            tracing::warn!(%error, "a CRL could not be stored");
         }
     }
 }

@@ -234,7 +234,7 @@ fn check_capacity(requests: &HashMap<Sha256, Pending>, applicant: &Applicant) ->
 }
 
 fn refused(applicant: &Applicant) -> Diagnostic {
-    let message = format!("an operator refused to admit {}/{}", applicant.role, applicant.id);
+    let message = format!("an operator refused to enrol {}/{}", applicant.role, applicant.id);
     Diagnostic::new(error_code::PERMISSION_DENIED, message).hint("ask the operator")
 }
 

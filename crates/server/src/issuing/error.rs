@@ -28,7 +28,7 @@ pub(crate) enum MaintenanceError {
     Identity(IdentityError),
     #[error("the manager has no identity")]
     NoIdentity,
-    #[error("a new issuer would expire with the root, no later than the current one")]
+    #[error("a new intermediate CA would expire with the root, no later than the current one")]
     RootExpires { root: UnixTime, current: UnixTime },
 }
 

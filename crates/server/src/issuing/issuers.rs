@@ -53,7 +53,7 @@ impl Issuers {
             self.keep_at(now).await.map(|due| time_until(due, now))
         };
         let on_failure = |error: MaintenanceError, failures: u32| {
-            warn!(explanation = %error.explain(), failures, "the next issuer could not be made");
+            warn!(explanation = %error.explain(), failures, "the next intermediate CA could not be made");
             retry_after(failures, Some(self.current_not_after()), state.now(), 0)
         };
         self.keeper.run(check, || self.is_from_future(state.now()), on_failure).await;
@@ -131,7 +131,7 @@ impl Issuers {
         self.keeper.store(&cluster, &issuing, now)?;
         let not_after = issuing.issuer.certificate().not_after;
         self.issuance.replace_key(issuing);
-        info!(%not_after, "a new issuer signs");
+        info!(%not_after, "a new intermediate CA signs");
         Ok(issuer_due(&self.issuance.key().issuer, &cluster))
     }
 
@@ -178,7 +178,7 @@ impl Issuers {
         };
         self.store_and_record(cluster, &next).await?;
         let certificate = next.issuer.certificate();
-        info!(not_before = %certificate.not_before, not_after = %certificate.not_after, "an issuer is signed ahead");
+        info!(not_before = %certificate.not_before, not_after = %certificate.not_after, "an intermediate CA was signed in advance");
         Ok(())
     }
 
@@ -214,7 +214,7 @@ impl Issuers {
         let left = self.current_not_after().secs_since(now) - i64::from(cluster.signed_lifetime().secs());
         let timeout = Duration::from_secs(u64::try_from(left / 2).unwrap_or(0)).min(ISSUER_KNOWN_WITHIN);
         let known = self.presence.wait_enforced(epoch, timeout).await;
-        info!(known_to = known.enforced, not_yet_to = known.pending.len(), "a new issuer was made");
+        info!(known_to = known.enforced, not_yet_to = known.pending.len(), "a new intermediate CA was made");
         Ok(issuing)
     }
 

@@ -139,7 +139,7 @@ impl ListGate {
                 let workers = named(&ids(&waiting.pending));
                 info!(
                     ca = ca.common_name(),
-                    workers, "a new CA waits until other programs have loaded its revocation list"
+                    workers, "a new CA waits until applications have loaded its CRL"
                 );
             }
             return Ok(false);
@@ -149,7 +149,7 @@ impl ListGate {
             warn!(
                 ca = ca.common_name(),
                 programs = named(&programs),
-                "a new CA signs; programs that check revocation lists refuse its certificates until their workers have delivered its list"
+                "a new CA signs; applications that check CRLs refuse its certificates until their workers have delivered its CRL"
             );
         }
         Ok(true)
@@ -184,7 +184,7 @@ impl ListGate {
     /// Returns the programs that lack a CRL with these key identifiers, or whose workers are away.
     fn programs_without(&self, connected: &Connected, needed: &[Vec<u8>]) -> Result<Vec<String>, StateError> {
         let mut programs = self.programs_away(connected)?;
-        programs.extend(lacking(connected, needed).map(|worker| format!("a program on {}", worker.id)));
+        programs.extend(lacking(connected, needed).map(|worker| format!("an application on {}", worker.id)));
         Ok(programs)
     }
 
@@ -203,7 +203,7 @@ impl ListGate {
 
 /// Returns why a manager does not sign yet.
 pub(crate) fn explain_wait() -> Diagnostic {
-    let message = "this manager's new issuer signs only after other programs have loaded its revocation list";
+    let message = "this manager's new intermediate CA signs only after applications have loaded its CRL";
     Diagnostic::new(error_code::UNAVAILABLE, message)
         .hint("try again; it waits two minutes at most, and `certus cluster status` names the workers")
 }

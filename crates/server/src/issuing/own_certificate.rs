@@ -293,14 +293,15 @@ impl OwnCertificate {
     pub(crate) fn explain_unusable(&self, unusable: &PublishError) -> Diagnostic {
         let why = unusable.explain();
         match self.is_expired(self.managers.state.now()) {
-            true => why.hint("start the other managers: with a majority of them it renews by itself"),
+            true => why.hint("start the other managers: with a quorum of them it renews by itself"),
             false => why,
         }
     }
 
     /// Explains why the manager is not ready, if it waits for the root.
     pub(crate) fn explain_need_of_root(&self) -> Option<Diagnostic> {
-        let message = "the manager's own certificate and issuers expired, and the root's key is offline";
+        let message =
+            "the manager's own certificate and intermediate CAs expired, and the root's key is offline";
         let why = Diagnostic::new(error_code::ROOT_OFFLINE, message)
             .hint("certus cluster root bring-online FILE --data-dir DIR");
         self.needs_root.load(Ordering::Relaxed).then_some(why)

@@ -104,9 +104,9 @@ impl PortCertificate {
         for name in self.names.iter().filter(|name| !names.contains(name) && !certus_ca::is_loopback(name)) {
             let (code, hint) = (
                 error_code::OUTSIDE_CONSTRAINTS,
-                "if clients use this name, ask the company for wider constraints",
+                "if clients use this name, ask the external CA for wider constraints",
             );
-            tracing::warn!(%code, %name, hint, "the certificate of the public port omits a name that the company's name constraints exclude");
+            tracing::warn!(%code, %name, hint, "the certificate of the public port omits a name that the external CA's name constraints exclude");
         }
         let request = ServiceRequest {
             holder: ServiceHolder::Manager(self.managers.own.clone()),

@@ -115,7 +115,8 @@ impl ServiceIssuance {
         };
         self.nodes.gate.require(issuing.issuer.certificate()).await?;
         if state.now() < issuing.issuer.certificate().not_before {
-            let why = Diagnostic::new(error_code::UNAVAILABLE, "this manager's issuer is not valid yet");
+            let why =
+                Diagnostic::new(error_code::UNAVAILABLE, "this manager's intermediate CA is not valid yet");
             return Err(StateError::Explained(why.hint("certus cluster status shows what to do")).into());
         }
         let issuer_ends = issuing.issuer.certificate().not_after;
@@ -225,9 +226,9 @@ fn outlives_issuer(issuer_ends: UnixTime, now: UnixTime) -> Diagnostic {
     let left = u32::try_from(issuer_ends.secs_since(now)).unwrap_or(0);
     let day = Lifetime::from_days(1).secs();
     let longest = Lifetime::from_secs(if left > day { left - left % day } else { left });
-    Diagnostic::new(error_code::OUT_OF_BOUNDS, "the certificate would outlive the issuer for services")
+    Diagnostic::new(error_code::OUT_OF_BOUNDS, "the certificate would outlive the intermediate CA for applications")
         .fact("issuer expires", issuer_ends)
-        .hint(format!("use --lifetime {longest} at most. A longer one needs the root's key online, and a longer issuer: certus cluster set --issuer-lifetime 365d"))
+        .hint(format!("use --lifetime {longest} at most. A longer lifetime needs the root's key online, and a longer-lived intermediate CA: certus cluster set --issuer-lifetime 365d"))
 }
 
 /// Returns the error of a manager that has no issuer for services.
@@ -237,7 +238,8 @@ fn not_ready(cause: Option<MaintenanceError>) -> Diagnostic {
         Some(why) if is_of_token(&why) => return cannot_sign(&why),
         _ => {}
     }
-    let why = Diagnostic::new(error_code::UNAVAILABLE, "this manager has no issuer for services yet");
+    let why =
+        Diagnostic::new(error_code::UNAVAILABLE, "this manager has no intermediate CA for applications yet");
     cause.into_iter().fold(why, |why, cause| why.fact("because", cause.explain().message))
         .hint("certus cluster status shows whether the root's key is offline; then: certus cluster root bring-online FILE")
 }

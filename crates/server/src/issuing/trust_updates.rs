@@ -50,7 +50,7 @@ impl TrustUpdates {
             revision.mark_unchanged();
             let applied = self.apply();
             if let Err(failed) = &applied {
-                error!(explanation = %failed.explain(), "a change of trust could not be applied");
+                error!(explanation = %failed.explain(), "a trust update could not be applied");
             }
             tokio::select! {
                 changed = revision.changed() => if changed.is_err() {
@@ -96,7 +96,7 @@ impl TrustUpdates {
                 self.metrics.cut(cuts.len());
                 self.presence.cut_here(delta.epoch, u32::try_from(cuts.len()).unwrap_or(u32::MAX));
                 for cut in &cuts {
-                    info!(peer = %cut.peer, reason = %cut.reason, "connection cut");
+                    info!(peer = %cut.peer, reason = %cut.reason, "connection terminated");
                 }
             }
             self.files.store_bundle(publisher.current().bundle()).map_err(MaintenanceError::Files)?;

@@ -129,7 +129,7 @@ pub(crate) enum TransferError {
     #[error("nothing can be sealed to the key that the new manager sent")]
     ReceiverKey,
     /// The sealed keys do not open.
-    #[error("the cluster's keys that the manager sent do not open here")]
+    #[error("the cluster keys that the manager sent cannot be decrypted here")]
     NotForUs,
 }
 

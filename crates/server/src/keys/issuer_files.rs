@@ -234,7 +234,7 @@ impl ManagerDir {
         for key_hash in self.key_hashes(files.key_suffix)?.into_iter().filter(is_obsolete) {
             let key = self.issuer_key(purpose, cluster, &key_hash).ok().filter(|key| self.is_in_place(key));
             if let Some(Err(why)) = key.as_ref().and_then(SigningKey::in_own_token).map(TokenKey::destroy) {
-                tracing::warn!(%why, "the key of a former issuer stays in its token: delete it with the vendor's tool");
+                tracing::warn!(%why, "the key of a previous intermediate CA stays in its PKCS#11 token: delete it with the vendor's tool");
             }
             self.forget(&files.key(&key_hash))?;
         }

@@ -196,7 +196,7 @@ pub enum SealError {
         purpose: Purpose,
     },
     /// The secret was altered, or was sealed with another key or for another cluster or purpose.
-    #[error("the {} does not open: it was altered, or sealed with another cluster key", .purpose.as_str())]
+    #[error("the {} cannot be decrypted: it was altered, or encrypted with another cluster key", .purpose.as_str())]
     Broken {
         /// The expected purpose.
         purpose: Purpose,

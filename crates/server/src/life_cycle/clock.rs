@@ -128,7 +128,7 @@ fn not_set_back(error: &StateError) -> Diagnostic {
     let message = format!("the clocks are accepted, but the cluster cannot use them yet: {}", why.message);
     let hint = match error {
         StateError::Behind => {
-            "start a majority of the managers, check that their clocks agree, and repeat this".to_owned()
+            "start a quorum of the managers, check that their clocks agree, and repeat this".to_owned()
         }
         _ => {
             why.hint.clone().unwrap_or_else(|| "check the clocks of all managers, and repeat this".to_owned())

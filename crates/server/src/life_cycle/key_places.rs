@@ -38,7 +38,7 @@ pub(crate) async fn keep(context: &ManagerContext) {
         let fault = match checked {
             Ok(Some(took)) => {
                 if !std::mem::replace(&mut has_logged_speed, true) {
-                    info!(?took, "the PKCS#11 token of the issuers has made a signature");
+                    info!(?took, "the PKCS#11 token of the intermediate CAs has made a signature");
                 }
                 too_slow(took, turned_away)
             }
@@ -48,11 +48,11 @@ pub(crate) async fn keep(context: &ManagerContext) {
         if !has_moved {
             has_moved = abandon_misplaced(context)
                 .await
-                .inspect_err(|why| debug!(%why, "an issuer could not be given up"))
+                .inspect_err(|why| debug!(%why, "an intermediate CA could not be abandoned"))
                 .unwrap_or(false);
         }
         if let Err(why) = follow_former_tokens(context).await {
-            debug!(%why, "the state of a former token could not be recorded");
+            debug!(%why, "the state of a previous PKCS#11 token could not be recorded");
         }
         tokio::time::sleep(if is_working && has_moved { CHECK_EVERY } else { CHECK_AGAIN }).await;
     }
@@ -74,10 +74,13 @@ fn show(context: &ManagerContext, fault: Option<Diagnostic>) {
 /// Returns the fault of a token that signs, but not for everybody who asks.
 fn too_slow(took: Duration, turned_away: usize) -> Option<Diagnostic> {
     (took > SIGNATURE_MAX || turned_away > 0).then(|| {
-        Diagnostic::new(error_code::HARDWARE_UNAVAILABLE, "the PKCS#11 token of the issuers is too slow")
-            .fact("a signature takes", format!("{} ms", took.as_millis()))
-            .fact("requests refused since the last check", turned_away)
-            .hint("check the device; if that lasts, add a manager with another token")
+        Diagnostic::new(
+            error_code::HARDWARE_UNAVAILABLE,
+            "the PKCS#11 token of the intermediate CAs is too slow",
+        )
+        .fact("a signature takes", format!("{} ms", took.as_millis()))
+        .fact("requests refused since the last check", turned_away)
+        .hint("check the device; if that persists, add a manager with another token")
     })
 }
 
@@ -87,10 +90,12 @@ fn waits_for_former_token(context: &ManagerContext) -> Option<Diagnostic> {
     let key = issuers.find_map(|(issuer, key)| {
         key.location().filter(|_| context.revocation_lists.is_outdated(&issuer.key_hash))
     })?;
-    let message = "the list of a retiring issuer lacks a revocation, because its PKCS#11 token is away";
+    let message =
+        "the CRL of a retiring intermediate CA lacks a revocation, because its PKCS#11 token is unreachable";
     Some(Diagnostic::new(error_code::HARDWARE_UNAVAILABLE, message).fact("key", key).hint(format!(
-        "connect the token. If it is lost, programs that read only lists accept the certificate until it expires, or until \
-         another manager ends the issuer: see certus manager remove {} --compromised --dry-run",
+        "connect the token. If it is lost, applications that check only CRLs accept the certificate until it \
+         expires, or until another manager distrusts the intermediate CA: see certus manager remove {} \
+         --compromised --dry-run",
         context.identity.id
     )))
 }
@@ -132,8 +137,8 @@ fn check(context: &ManagerContext) -> Result<Option<Duration>, Diagnostic> {
     if !context.dir.is_in_place(&for_nodes.key)
         && context.issuers.signing_root().is_ok_and(|(_, root)| root.defers_issuers())
     {
-        return Err(Diagnostic::new(error_code::ROOT_NEEDED, "its issuers cannot move to the place of --issuer-key without the root")
-            .hint("certus cluster root bring-online FILE|URI; during a rotation below a company: certus cluster root complete FILE"));
+        return Err(Diagnostic::new(error_code::ROOT_NEEDED, "its intermediate CAs cannot move to the location in --issuer-key without the root's key")
+            .hint("certus cluster root bring-online FILE|URI; during a rotation under an external root CA: certus cluster root complete FILE"));
     }
     let took = can_issue?;
     context.services.key().map(|for_services| of_issuer(&for_services)).transpose()?;
@@ -175,7 +180,7 @@ async fn abandon_misplaced(context: &ManagerContext) -> Result<bool, Diagnostic>
         }
         dir.forget_abandoned_issuer(issuer.purpose, &issuer.key_hash, has_begun)
             .map_err(|error| error.explain())?;
-        info!(issuer = %issuer.key_hash.short(), key = key.location_text(), "an issuer retires, because the keys of this manager have moved");
+        info!(issuer = %issuer.key_hash.short(), key = key.location_text(), "an intermediate CA retires, because the keys of this manager have moved");
         if context
             .publisher
             .current()
@@ -200,9 +205,11 @@ async fn follow_former_tokens(context: &ManagerContext) -> Result<(), Diagnostic
         abandon(context, &issuer, checked.is_ok()).await?;
         let issuer = issuer.key_hash.short();
         match checked {
-            Ok(()) => info!(%issuer, "the token of a retiring issuer is back, and signs its lists"),
+            Ok(()) => {
+                info!(%issuer, "the PKCS#11 token of a retiring intermediate CA is back, and signs its CRLs")
+            }
             Err(why) => {
-                warn!(%issuer, %why, "the lists of a retiring issuer cannot grow while its token is away")
+                warn!(%issuer, %why, "the CRLs of a retiring intermediate CA cannot be updated while its PKCS#11 token is unreachable")
             }
         }
     }

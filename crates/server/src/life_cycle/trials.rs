@@ -64,10 +64,12 @@ fn try_issuing(
     let signs_services =
         |one: &IssuerView| one.purpose == IssuerPurpose::Services && one.state == IssuerState::Signing;
     match context.services.key() {
-        Some(key) => check_validity("services", key.issuer.certificate(), cluster, root, now)?,
+        Some(key) => check_validity("applications", key.issuer.certificate(), cluster, root, now)?,
         // With the root's key it makes one at once.
         None if root.is_offline() && issuers.iter().any(signs_services) => {
-            return Err(needs_root("it has no issuer for services, as other managers have"));
+            return Err(needs_root(
+                "it has no intermediate CA for applications, although other managers have one",
+            ));
         }
         None => {}
     }
@@ -75,9 +77,9 @@ fn try_issuing(
     if state != Some(IssuerState::Signing) {
         let why = Diagnostic::new(
             error_code::ISSUER_NOT_ACTIVE,
-            "the cluster does not take certificates of its issuer",
+            "the cluster does not accept certificates from its intermediate CA",
         );
-        return Err(why.hint("if that lasts, remove the manager, and let it join anew"));
+        return Err(why.hint("if that persists, remove the manager, and let it join again"));
     }
     if issuing.key.in_memory().is_none() {
         return context.trials.token_fault.lock().clone().map_or(Ok(()), Err);
@@ -104,23 +106,26 @@ fn check_validity(
     now: UnixTime,
 ) -> Result<(), Diagnostic> {
     let message = if now < issuer.not_before {
-        format!("the issuer for {purpose} is not valid before {}", issuer.not_before)
+        format!("the intermediate CA for {purpose} is not valid before {}", issuer.not_before)
     } else if issuer.not_after < now.plus(cluster.settings.leaf_lifetime) {
-        format!("the issuer for {purpose} ends at {}, before a new certificate would", issuer.not_after)
+        format!(
+            "the intermediate CA for {purpose} expires at {}, before a new certificate would",
+            issuer.not_after
+        )
     } else {
         return Ok(());
     };
     Err(match root.is_offline() {
         true => needs_root(&message),
         false => Diagnostic::new(error_code::ISSUER_TOO_SHORT, message).hint(
-            "it replaces the issuer by itself; if that lasts, its log has the reason. A root that expires needs: certus cluster root rotate",
+            "it replaces the intermediate CA by itself; if that persists, its log has the reason. A root that expires needs: certus cluster root rotate",
         ),
     })
 }
 
 fn needs_root(why: &str) -> Diagnostic {
     Diagnostic::new(error_code::ROOT_OFFLINE, why)
-        .hint("let the root sign a new issuer: certus cluster root bring-online FILE --data-dir DIR")
+        .hint("let the root sign a new intermediate CA: certus cluster root bring-online FILE --data-dir DIR")
 }
 
 fn try_files(context: &ManagerContext, cluster: &ClusterState) -> Result<(), Diagnostic> {
@@ -143,7 +148,7 @@ fn try_root(context: &ManagerContext, cluster: &ClusterState, root: &SigningRoot
     key.map(drop).map_err(|error| {
         Diagnostic::new(
             error.explain().code,
-            "the root's key is missing there, so no issuer and no list of the root can be signed",
+            "the root's key is missing there, so it can sign neither intermediate CAs nor the root's CRL",
         )
         .hint(crate::root::data_key::WAY_OUT)
     })

@@ -89,8 +89,9 @@ impl Manager {
     fn check_not_compromised(&self) -> Result<(), Diagnostic> {
         let removed = self.context.state.read(|view| compromised(view)).map_err(|error| error.explain())?;
         let Some(SpiffeId { id, .. }) = removed else { return Ok(()) };
-        let message =
-            format!("{id} was removed as compromised: until it is back, only operators create tokens");
+        let message = format!(
+            "{id} was removed as compromised: until it has joined again, only operators create tokens"
+        );
         Err(Diagnostic::new(error_code::PERMISSION_DENIED, message)
             .hint(format!("certus token create --role manager --id {id} --replace")))
     }

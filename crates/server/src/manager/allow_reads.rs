@@ -44,14 +44,14 @@ async fn allow(context: &ManagerContext, id: &str, period: Lifetime) -> Result<V
     if until.is_some() && context.state.catch_up().await {
         return Err(Diagnostic::new(
             error_code::USAGE,
-            "this manager has a majority, so all operators can read",
+            "this manager has a quorum, so all operators can read",
         )
         .hint("run this command at the manager that an error CT-3305 names"));
     }
     context.contact.allow_reads(operator.clone(), duration(period));
     match &until {
-        Some(until) => warn!(%operator, %until, "reads without a majority were allowed at the admin socket"),
-        None => warn!(%operator, "reads without a majority were ended at the admin socket"),
+        Some(until) => warn!(%operator, %until, "reads without a quorum were allowed at the admin socket"),
+        None => warn!(%operator, "reads without a quorum were ended at the admin socket"),
     }
     Ok(json!({ "manager": context.identity.to_string(), "operator": operator.to_string(), "until": until }))
 }

@@ -97,7 +97,7 @@ impl Export {
             let pause = match sent {
                 Ok(()) => {
                     if std::mem::take(&mut is_failing) {
-                        info!(log = %self.log, "audit records are sent on again");
+                        info!(log = %self.log, "the audit log is exported again");
                     }
                     if self.last == before { INTERVAL } else { Duration::ZERO }
                 }
@@ -111,7 +111,7 @@ impl Export {
                         let is_stalled = error.kind() == io::ErrorKind::WouldBlock;
                         let error =
                             if is_stalled { "the reader takes no more".into() } else { error.to_string() };
-                        warn!(log = %self.log, %error, "audit records cannot be sent on; trying again");
+                        warn!(log = %self.log, %error, "the audit log cannot be exported; trying again");
                     }
                     INTERVAL
                 }

@@ -241,7 +241,7 @@ impl Autolock {
         written.map_err(|error| error.explain())?;
         // Lock or unlock the manager's TLS key too. If that fails, the next start completes it.
         if let Err(error) = blocking(|| self.files.set_lock(lock.is_some())) {
-            warn!(why = %error.explain(), "the manager's TLS key keeps its former protection until the next start");
+            warn!(why = %error.explain(), "the manager's TLS key keeps its previous protection until the next start");
         }
         self.dir.set_autolock(lock.is_some());
         warn!(change, manager = %self.managers.own, "autolock was changed at the admin socket");

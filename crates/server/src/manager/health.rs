@@ -27,7 +27,7 @@ pub(crate) fn not_ready(context: &ManagerContext) -> Vec<Diagnostic> {
         reasons.push(with_away_managers(managers, Diagnostic::new(error_code::UNAVAILABLE, message)));
     }
     if let Some(since) = context.contact.lost_since() {
-        let message = "this manager does not know what a majority of the managers decides";
+        let message = "this manager does not know what a quorum of the managers decides";
         let why =
             Diagnostic::new(error_code::UNAVAILABLE, message).fact("since", format!("{} s", since.as_secs()));
         reasons.push(with_away_managers(managers, why));
@@ -38,7 +38,7 @@ pub(crate) fn not_ready(context: &ManagerContext) -> Vec<Diagnostic> {
     // The first manager of a cluster is on record once it has announced its address.
     let own = context.state.read(|view| certus_ca::manager(view, &context.identity));
     if reasons.is_empty() && matches!(own, Ok(None)) {
-        let message = "this manager is not on the cluster's record";
+        let message = "this manager is not in the cluster's database";
         reasons.push(Diagnostic::new(error_code::UNAVAILABLE, message));
     }
     // Kubernetes stops the next manager once this manager is ready, so this manager must vote by then.
@@ -80,7 +80,7 @@ fn with_away_managers(managers: &Managers, why: Diagnostic) -> Diagnostic {
     let silent = present.filter(|manager| silent.contains(&manager.member));
     let away: Vec<String> = silent.map(|manager| manager.node.id.to_string()).collect();
     let why = if away.is_empty() { why } else { why.fact("away", away.join(", ")) };
-    why.hint("start the managers that are away; certus cluster status names them")
+    why.hint("start the managers that are unreachable; certus cluster status names them")
 }
 
 /// Updates the metrics that no event changes.

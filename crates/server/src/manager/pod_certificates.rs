@@ -58,7 +58,7 @@ impl Manager {
         let cluster = state.read(|view| certus_ca::cluster(view)).map_err(|error| error.explain())?;
         let lifetime = cluster.map_or(LIFETIME_MIN, |cluster| cluster.settings.leaf_lifetime);
         if lifetime < LIFETIME_MIN {
-            let message = "the certificates of this cluster end too soon for Kubernetes";
+            let message = "the certificates of this cluster expire too soon for Kubernetes";
             return Err(Diagnostic::new(error_code::CONFIGURATION, message)
                 .compared(format!("at least {LIFETIME_MIN}"), lifetime)
                 .hint("let the pods join with a sidecar, or use a cluster with a longer --leaf-lifetime"));

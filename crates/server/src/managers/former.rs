@@ -171,8 +171,9 @@ impl FormerManagers {
         let restored_at = self.gives_way.subscribe().wait_for(Option::is_some).await.ok().and_then(|at| *at);
         let message = "a restore or recovery has removed this manager from the cluster: it stops, so that its nodes move there";
         Diagnostic::new(error_code::REVOKED, message).fact("restored", restored_at.unwrap_or_default()).hint(
-            "if that was a drill or a mistake, stop the restored manager and start this one: its data are unchanged. If not, keep \
-             it from starting again (systemctl disable certus-manager), or let it join anew",
+            "if that was a drill or a mistake, stop the restored manager and start this one: its data are \
+             unchanged. If not, keep it from starting again (systemctl disable certus-manager), or let it \
+             join again",
         )
     }
 }

@@ -308,7 +308,7 @@ pub enum JoinManagerError {
     #[error("a key could not be generated")]
     Key(#[source] KeyError),
     /// The request for an issuer could not be created.
-    #[error("the request for an issuer could not be created")]
+    #[error("the request for an intermediate CA could not be created")]
     Request(#[source] CsrError),
     /// A manager refused the request, or none answered.
     #[error("{}", .0.message)]
@@ -317,7 +317,7 @@ pub enum JoinManagerError {
     #[error("{}", .0.message)]
     Transfer(Diagnostic),
     /// The issuer in the answer is over another key.
-    #[error("the issuer that the manager sent is not over the key that was generated here")]
+    #[error("the intermediate CA that the manager sent does not match the key that was generated here")]
     AnotherKey,
     /// The manager's secrets cannot be written.
     #[error(transparent)]

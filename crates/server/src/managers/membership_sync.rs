@@ -55,7 +55,7 @@ impl MembershipSync {
         loop {
             tokio::time::sleep(COMPARE_EVERY).await;
             if let Err(failed) = self.managers.refresh() {
-                warn!(error = %failed, "the managers on record cannot be read");
+                warn!(error = %failed, "the managers cannot be read from the database");
                 continue;
             }
             if !self.managers.state.replica.leads() {
@@ -65,7 +65,7 @@ impl MembershipSync {
                 continue;
             }
             if let Err(failed) = self.pass().await {
-                warn!(error = %failed, "the membership could not follow the record of managers");
+                warn!(error = %failed, "the Raft membership could not be updated to match the database");
             }
         }
     }

@@ -147,7 +147,7 @@ pub(crate) async fn open_only_voter(
     let (is_alone, manager) = read().map_err(|error: RecoverError| error.explain())?;
     if !is_alone {
         let why = Diagnostic::new(error_code::NOT_RUNNING, "this manager does not run, and has other voters");
-        return Err(why.hint("start a majority of the managers, and repeat this"));
+        return Err(why.hint("start a quorum of the managers, and repeat this"));
     }
     let (state, lock) = stopped.start_alone(clock).await.map_err(|error| error.explain())?;
     Ok((state, manager, lock))
@@ -316,14 +316,14 @@ impl Explain for RecoverError {
                 .iter()
                 .fold(new(error_code::NOT_RECOVERABLE), |why, (name, address)| why.fact(name, address))
                 .hint(format!(
-                    "start this manager too: certus manager start. If they are too few to decide anything, \
-                     stop them for good first. If one cannot be stopped, for example because it was stolen: \
-                     --abandon {}",
+                    "start this manager too: certus manager start. If the others are too few for a quorum, \
+                     stop them permanently first. If one cannot be stopped, for example because it is \
+                     compromised: --abandon {}",
                     answering.first().map_or("ID", |(name, _)| name)
                 )),
             RecoverError::Open(error) => new(error_code::STORE)
                 .fact("because", error)
-                .hint("the manager is the only voter already: mend the cause, then certus manager start"),
+                .hint("the manager is the only voter already: fix the cause, then certus manager start"),
             RecoverError::StateError(error) => error.explain(),
             RecoverError::NotBegun { epoch, .. } => new(error_code::PERMISSION_DENIED)
                 .fact("epoch", epoch)

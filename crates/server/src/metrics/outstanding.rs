@@ -26,10 +26,10 @@ impl OutstandingValues {
         add("approvals_waiting", "Requests that wait here for an operator's approval", &self.approvals);
         add(
             "rotation_finish_timestamp_seconds",
-            "When the rotation of the root is due to finish; 0 if none is unfinished",
+            "When the root rotation is due to finish; 0 if none is under way",
             &self.finish_at,
         );
-        add("rotation_waits_for", "Certificates that need the former root", &self.finish_waits_for);
+        add("rotation_waits_for", "Certificates that need the previous root", &self.finish_waits_for);
         add(
             "services_overdue",
             "Certificates of ACME accounts that missed their renewal",
@@ -43,11 +43,19 @@ impl OutstandingValues {
         );
         add(
             "admission_rules_suspended",
-            "Admission rules that wait for a confirmation",
+            "Join rules that wait for a confirmation",
             &self.suspended_admission,
         );
-        add("manual_certificates_due", "Certificates that a person must renew soon", &self.due_by_hand);
-        add("issuers_retiring", "Issuers of removed managers that are still trusted", &self.retiring_issuers);
+        add(
+            "manual_certificates_due",
+            "Manually issued certificates that must be renewed soon",
+            &self.due_by_hand,
+        );
+        add(
+            "issuers_retiring",
+            "Intermediate CAs of removed managers that are still trusted",
+            &self.retiring_issuers,
+        );
     }
 }
 

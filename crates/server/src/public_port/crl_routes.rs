@@ -59,7 +59,7 @@ async fn index(State(context): Context) -> Response {
     let Ok(catalogue) = context.revocation_lists.last_catalogue() else { return unavailable() };
     let mut text = String::from(
         "/roots.pem        the roots, as PEM; compare them with `certus cluster bundle` before you trust them\n\
-         /crl/all.pem      every revocation list, as PEM, for the file of nginx, HAProxy or PostgreSQL\n\
+         /crl/all.pem      every CRL, as PEM, for the file of nginx, HAProxy or PostgreSQL\n\
          /ocsp             OCSP, by POST or GET\n\
          /acme/directory   ACME, over HTTPS only\n",
     );
@@ -83,7 +83,7 @@ async fn all_crls(State(context): Context, headers: HeaderMap) -> Response {
     match context.revocation_lists.all_lists() {
         Some(AllLists { tag, pem: Some(pem), .. }) => answer(&headers, &tag, "application/x-pem-file", pem),
         Some(_) => {
-            let why = "the root has not signed a revocation list: certus cluster root bring-online\n";
+            let why = "the root has not signed a CRL: certus cluster root bring-online\n";
             (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
         }
         None => unavailable(),

@@ -48,9 +48,10 @@ const AWAY_AFTER: Duration = Duration::from_secs(1);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
 /// The hint for a manager that lacks the key.
-pub(crate) const WAY_OUT: &str = "start the manager that made the key: the others fetch it by themselves. If that one is lost: \
-                                  certus cluster root rotate --compromised --yes; or, if you have the key in a file: \
-                                  certus cluster root bring-online FILE --data-dir DIR";
+pub(crate) const WAY_OUT: &str = "start the manager that made the key: the others then fetch it by \
+                                  themselves. If that manager is lost: certus cluster root rotate \
+                                  --compromised --yes; or, if you have the root key in a file: certus \
+                                  cluster root bring-online FILE --data-dir DIR";
 
 /// Another manager's answer to a request for the data key.
 enum KeyAt {
@@ -81,7 +82,7 @@ impl RootDataKey {
     pub(crate) async fn delete_in_time(&self) {
         loop {
             if let Err(failed) = self.delete_if_offline().await {
-                error!(explanation = %failed.explain(), "the root data key is still on this disk");
+                error!(explanation = %failed.explain(), "the key that decrypts the root key is still on this disk");
             }
             tokio::time::sleep(CHECK_EVERY).await;
         }
@@ -110,7 +111,7 @@ impl RootDataKey {
 
     pub(super) fn delete(&self) -> Result<(), MaintenanceError> {
         if self.dir.destroy_root_data_key().map_err(MaintenanceError::Keys)? {
-            warn!("the root is offline: this manager's root data key is deleted");
+            warn!("the root is offline: this manager has deleted the key that decrypts the root key");
         }
         Ok(())
     }
@@ -158,7 +159,7 @@ impl RootDataKey {
             let cluster = &self.managers.own.cluster;
             let written = self.dir.write_root_data_key(cluster, &cluster_key, &root.data_key, &root_data_key);
             written.map_err(TransferError::Keys)?;
-            info!(from = %manager.node, "the root data key came from another manager");
+            info!(from = %manager.node, "fetched the key that decrypts the root key from another manager");
             return Ok(true);
         }
         Ok(false)
@@ -216,12 +217,12 @@ impl RootDataKey {
             return Ok(());
         }
         let message = format!(
-            "{done}, but no majority of the managers has its key yet: it is lost if {} is",
+            "{done}, but no quorum of the managers has its key yet: if {} is lost, so is the key",
             self.managers.own.id
         );
         Err(Diagnostic::new(error_code::ROOT_ROTATION, message).compared(format!("{majority} voters"), holders).hint(
-            "do not repeat the command. Keep this manager running, and start the others: they fetch the key by themselves. \
-             certus cluster status shows who lacks it, and the remaining steps",
+            "do not repeat the command. Keep this manager running, and start the others: they fetch the key \
+             by themselves. certus cluster status shows who lacks it, and the remaining tasks",
         ))
     }
 

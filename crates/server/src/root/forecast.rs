@@ -91,10 +91,10 @@ impl Forecast {
     pub(crate) fn explain_alert(&self, now: UnixTime) -> Option<Diagnostic> {
         let message = match self.alert? {
             Alert::Soon | Alert::Urgent => {
-                "the root's key is offline, and the last issuer signed ahead expires soon"
+                "the root's key is offline, and the last intermediate CA that was signed in advance expires soon"
             }
             Alert::Expired => {
-                "the root's key is offline, and the last issuer signed ahead can no longer issue"
+                "the root's key is offline, and the last intermediate CA that was signed in advance can no longer issue"
             }
         };
         let until = format!("{} ({})", self.issuing_until, self.issuing_until.relative_to(now));
@@ -131,7 +131,7 @@ pub(crate) fn log_alert(
 ) -> Option<(Alert, UnixTime)> {
     let Some((alert, why)) = forecast.alert.zip(forecast.explain_alert(now)) else {
         if logged.is_some() {
-            info!(issuing_until = %forecast.issuing_until, "issuers are signed ahead again");
+            info!(issuing_until = %forecast.issuing_until, "intermediate CAs are signed in advance again");
         }
         return None;
     };

@@ -67,7 +67,9 @@ impl OfflineRoot {
                 Ok(forecast) => {
                     lacks_key = !forecast.offline && !self.fetch_data_key(now).await;
                     if lacks_key && !lacked_key {
-                        warn!("this manager lacks the root data key, and asks the others for it");
+                        warn!(
+                            "this manager lacks the key that decrypts the root key, and asks the others for it"
+                        );
                     }
                     lacked_key = lacks_key;
                     logged = log_alert(&forecast, logged, now);
@@ -115,13 +117,13 @@ impl OfflineRoot {
             Ok(true) => {
                 self.back.notify_waiters();
                 if let Err(failed) = self.issuers.keep_at(now).await {
-                    warn!(explanation = %failed.explain(), "the next issuer could not be signed yet");
+                    warn!(explanation = %failed.explain(), "the next intermediate CA could not be signed yet");
                 }
                 true
             }
             Ok(false) => false,
             Err(failed) => {
-                tracing::debug!(explanation = %failed.explain(), "the root data key could not be stored");
+                tracing::debug!(explanation = %failed.explain(), "the key that decrypts the root key could not be stored");
                 false
             }
         }
@@ -150,7 +152,7 @@ impl OfflineRoot {
         let (cluster, root) = self.issuers.signing_root().map_err(|error| error.explain())?;
         if root.awaits_lists {
             let message =
-                "the new root has issuers to sign, once other programs have loaded its revocation list";
+                "the new root can sign its intermediate CAs only after applications have loaded its CRL";
             return Err(Diagnostic::new(error_code::ROOT_ROTATION, message)
                 .hint("try again then; `certus cluster status` names the workers that it waits for"));
         }
@@ -183,7 +185,7 @@ impl OfflineRoot {
         let present = self.managers.present().map_err(|error| error.explain())?;
         let is_unknown = |id: &&NodeId| present.iter().all(|manager| manager.node.id != **id);
         if let Some(unknown) = excepted.iter().find(is_unknown) {
-            let why = Diagnostic::new(error_code::USAGE, format!("{unknown} is none of the managers"));
+            let why = Diagnostic::new(error_code::USAGE, format!("{unknown} is not a manager"));
             return Err(why.hint("certus manager list"));
         }
         let mut poll = self.managers.poll().await.map_err(|error| error.explain())?;
@@ -193,7 +195,7 @@ impl OfflineRoot {
         }
         let all = excepted.iter().chain(poll.away.iter().map(|away| &away.node.id));
         let all: Vec<String> = all.map(ToString::to_string).collect();
-        let message = "a manager is away, and its disk would still give access to the root's key";
+        let message = "a manager is unreachable, and its disk would still give access to the root's key";
         Err(Diagnostic::new(error_code::MANAGER_AWAY, message)
             .compared("an answer of every manager", poll.away_text(self.managers.state.now()))
             .hint(format!(
@@ -284,9 +286,9 @@ impl OfflineRoot {
         if lacking.is_empty() {
             return Ok(());
         }
-        Err(Diagnostic::new(error_code::UNAVAILABLE, "not every manager has an issuer signed ahead")
+        Err(Diagnostic::new(error_code::UNAVAILABLE, "not every manager has an intermediate CA that was signed in advance")
             .compared("one for each manager", format!("none for {}", lacking.join(", ")))
-            .hint("a running manager has its next issuer signed within a minute: start them, then try again"))
+            .hint("a running manager has its next intermediate CA signed within a minute: start the managers, then try again"))
     }
 
     /// Takes the root's key back into the cluster, encrypted with a new root data key, and has issuers
@@ -339,13 +341,13 @@ impl OfflineRoot {
         let now = state.now();
         if let Err(failed) = self.issuers.keep_at(now).await {
             // Only a warning: the root is online, and signing is retried.
-            warn!(explanation = %failed.explain(), "the next issuer could not be signed yet");
+            warn!(explanation = %failed.explain(), "the next intermediate CA could not be signed yet");
         }
         self.back.notify_waiters();
         let (_, online) = self.issuers.signing_root().map_err(|error| error.explain())?;
         // The operator keeps the key, so nothing is lost if the others fetch it later.
         if let Err(why) = self.data_key.wait_shared(&online, "the root is online").await {
-            warn!(%why, "the other managers will fetch the root data key");
+            warn!(%why, "the other managers will fetch the key that decrypts the root key");
         }
         self.report(now)
     }

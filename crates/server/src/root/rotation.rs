@@ -160,10 +160,11 @@ impl RootRotator {
             .map_err(|error| error.explain())?;
         let mut waits_for: Vec<String> = waits_for.iter().map(certus_ca::Holder::name).collect();
         if waits_for.is_empty() {
-            waits_for.extend(usage.without_root.iter().map(|worker| format!("a program on {}", worker.id)));
+            waits_for
+                .extend(usage.without_root.iter().map(|worker| format!("an application on {}", worker.id)));
         }
         if waits_for.is_empty() && self.is_held().map_err(|error| error.explain())? {
-            waits_for.push("those of all nodes, until other programs have the new root's list".to_owned());
+            waits_for.push("those of all nodes, until applications have the new root's CRL".to_owned());
         }
         if waits_for.is_empty() || request.force == Some(true) {
             return Ok((Command::FinishRootRotation { signing, by }, 0));
@@ -172,10 +173,10 @@ impl RootRotator {
             return Ok((LifeCycleCommand::FinishSoon { signing, by }.into(), waits_for.len() as u64));
         }
         let names = &waits_for[..waits_for.len().min(NAMED_MAX)];
-        let message = format!("{} valid certificates lead to the former root only", waits_for.len());
+        let message = format!("{} valid certificates lead to the previous root only", waits_for.len());
         Err(Diagnostic::new(error_code::ROOT_ROTATION, message)
             .fact("such as", names.join(", "))
-            .hint("renew them first, or break them: certus cluster root rotate --finish --force"))
+            .hint("renew them first. To finish anyway, and have them refused: certus cluster root rotate --finish --force"))
     }
 
     /// Returns the subjects of the roots whose cross-certificates lead to the current root. A chain has room
@@ -316,7 +317,7 @@ impl RootRotator {
         let (_, signing) = self.signing_root()?;
         // The key is usable from either file.
         if let Err(error) = self.dir.settle_root_data_key(&cluster, &cluster_key, &signing) {
-            warn!(explanation = %error.explain(), "the former root data key is still on this disk");
+            warn!(explanation = %error.explain(), "the key that decrypts the previous root key is still on this disk");
         }
         let reply = proposed.map_err(|error| error.explain())?;
         self.data_key.wait_shared(&signing, "the root is replaced").await?;
@@ -421,7 +422,7 @@ impl RootRotator {
         let expected = format!("root {}, which signs", signing.key_hash.short());
         let refusal = Refusal::RotationState { expected, actual: named.unwrap_or_default() };
         Err(refusal.explain().hint(
-            "another operator has replaced it. If the key of the new root was stolen too, run the command again",
+            "another operator has replaced it. If the key of the new root was compromised too, run the command again",
         ))
     }
 
@@ -435,7 +436,7 @@ fn check_overlap(overlap: Lifetime) -> Result<(), Diagnostic> {
     if overlap <= ROOT_OVERLAP_MAX {
         return Ok(());
     }
-    let why = Diagnostic::new(error_code::OUT_OF_BOUNDS, "the former root would stay trusted for too long");
+    let why = Diagnostic::new(error_code::OUT_OF_BOUNDS, "the previous root would stay trusted for too long");
     Err(why.compared(format!("at most {ROOT_OVERLAP_MAX}"), overlap))
 }
 

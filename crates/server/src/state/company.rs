@@ -98,14 +98,16 @@ fn alert(view: &dyn View, company: &Company, now: UnixTime) -> Result<Option<Dia
         return Ok(alert_of_state(company, now).map(|why| match deadline {
             Some(due) => {
                 let by = format!("{} ({})", due.date(), due.relative_to(now));
-                let message =
-                    format!("{}; from {by}, new issuers exceed the former path length", why.message);
+                let message = format!(
+                    "{}; from {by}, new intermediate CAs exceed the previous path length",
+                    why.message
+                );
                 Diagnostic { message, ..why }
             }
             None => why,
         }));
     }
-    let message = "a new issuer exceeds the company's path length, so programs with only the company's root refuse its certificates";
+    let message = "a new intermediate CA exceeds the external CA's path length, so applications that trust only the external root CA refuse its certificates";
     let first = if company.state == CompanyState::Awaited { "" } else { "certus cluster root rotate, then " };
     Ok(Some(Diagnostic::new(error_code::COMPANY_SIGNATURE, message).hint(format!("{first}{REQUEST}"))))
 }
@@ -144,24 +146,24 @@ fn has_overlong_chain(view: &dyn View, company: &Company, now: UnixTime) -> Resu
 /// Returns the alert that follows from the state and the expiry alone.
 pub(crate) fn alert_of_state(company: &Company, now: UnixTime) -> Option<Diagnostic> {
     let end = company.signature.not_after;
-    let refused = "programs with only the company's root refuse the cluster";
+    let refused = "applications that trust only the external root CA refuse the cluster's certificates";
     let message = match company.state {
         CompanyState::Missing => {
-            format!("the current root has no valid signature of the company, so {refused}")
+            format!("the current root has no valid signature from the external CA, so {refused}")
         }
         CompanyState::Expired => {
-            format!("the company's signature expired {}, so {refused}", end.relative_to(now))
+            format!("the external CA's signature expired {}, so {refused}", end.relative_to(now))
         }
         _ if end <= now.plus(COMPANY_SIGNATURE_ENDS_SOON) => {
-            format!("the company's signature of the root expires {}", end.relative_to(now))
+            format!("the external CA's signature of the root expires {}", end.relative_to(now))
         }
-        CompanyState::Awaited => "the rotation waits for the company to sign the new root".to_owned(),
+        CompanyState::Awaited => "the rotation waits for the external CA to sign the new root".to_owned(),
         CompanyState::Signed | CompanyState::ThroughFormerRoot => return None,
     };
     let otherwise = if company.is_presented() {
         ""
     } else {
-        ". If no such program is left: certus cluster root remove-signature --yes"
+        ". If you have no such application: certus cluster root remove-signature --yes"
     };
     let path = company.signature.certificates();
     let first = path
@@ -169,7 +171,7 @@ pub(crate) fn alert_of_state(company: &Company, now: UnixTime) -> Option<Diagnos
         .min_by_key(|ca| ca.not_after)
         .filter(|ca| Some(*ca) != path.first() && end <= now.plus(COMPANY_SIGNATURE_ENDS_SOON));
     let above = first.map_or_else(String::new, |ca| {
-        format!(" --root FILE, with the successor of `{}`, which ends first", ca.subject)
+        format!(" --root FILE, with the successor of `{}`, which expires first", ca.subject)
     });
     Some(Diagnostic::new(error_code::COMPANY_SIGNATURE, message).hint(format!("{REQUEST}{above}{otherwise}")))
 }
@@ -189,7 +191,7 @@ pub(crate) fn require_root_can_leave(state: &ReplicatedState) -> Result<(), Stat
     refuse_if_awaited(
         state,
         |_| true,
-        "Then the root signs the issuers for services, and its key can go offline",
+        "Then the root signs the intermediate CAs for applications, and its key can go offline",
     )
 }
 
@@ -198,9 +200,10 @@ pub(crate) fn require_room_for_root(state: &ReplicatedState) -> Result<(), State
     if !state.read(|view| certus_ca::rotation_loses_company(view, state.now()))? {
         return Ok(());
     }
-    let message = "the company has signed only a former root, and its path length has no room for another";
+    let message =
+        "the external CA has signed only a previous root, and its path length has no room for another root";
     let hint = format!(
-        "first {REQUEST}. If no program needs the signature: certus cluster root remove-signature --yes"
+        "first {REQUEST}. If no application needs the signature: certus cluster root remove-signature --yes"
     );
     Err(StateError::Explained(Diagnostic::new(error_code::COMPANY_SIGNATURE, message).hint(hint)))
 }
@@ -210,7 +213,7 @@ pub(crate) fn require_room_for_issuer(state: &ReplicatedState) -> Result<(), Sta
     refuse_if_awaited(
         state,
         |company| company.is_presented() && company.signature.room == 0,
-        "This needs a new issuer, for which the path length has no room. If it cannot wait: certus cluster root rotate --undo",
+        "This needs a new intermediate CA, for which the path length has no room. If it cannot wait: certus cluster root rotate --undo",
     )
 }
 
@@ -223,7 +226,8 @@ fn refuse_if_awaited(
     if !company.is_some_and(|company| company.is_awaited && applies(&company)) {
         return Ok(());
     }
-    let why = Diagnostic::new(error_code::COMPANY_SIGNATURE, "the company has not signed the new root yet");
+    let why =
+        Diagnostic::new(error_code::COMPANY_SIGNATURE, "the external CA has not signed the new root yet");
     Err(StateError::Explained(why.hint(format!("{REQUEST}. {otherwise}"))))
 }
 
@@ -238,7 +242,7 @@ pub(crate) fn require_unsigned(state: &ReplicatedState) -> Result<(), StateError
     }
     let why = Diagnostic::new(
         error_code::ROOT_ROTATION,
-        "the rotation cannot be undone: chains lead from the new root to the company's",
+        "the rotation cannot be undone: chains already lead from the new root to the external root CA",
     );
     Err(StateError::Explained(why.hint("certus cluster root rotate --finish, and rotate again")))
 }

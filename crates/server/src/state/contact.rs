@@ -97,11 +97,11 @@ impl Contact {
                 *self.last.lock() = Some(Instant::now());
                 self.readers.lock().clear();
                 if std::mem::take(&mut lost) {
-                    info!("in contact with a majority of the managers again");
+                    info!("in contact with a quorum of the managers again");
                 }
             } else if self.lost_since().is_some() {
                 if !std::mem::replace(&mut lost, true) {
-                    warn!("no contact with a majority of the managers: nodes are sent to the others");
+                    warn!("no contact with a quorum of the managers: nodes are sent to the others");
                 }
                 if managers.poll_own_membership().await.any_says_removed() {
                     error!("another manager says that this one's certificate was revoked: it was removed");

@@ -30,8 +30,8 @@ pub(crate) async fn migrate(managers: &Managers) -> Result<(), StateError> {
         "this manager issues nothing until it has migrated the cluster's data, which needs every manager"
             .clone_into(&mut why.message);
         why = why.hint(
-            "upgrade and start every manager. Remove one that will not return: certus manager remove ID. \
-             If a majority will not return: certus cluster recover",
+            "upgrade and start every manager. Remove one that will not return: certus manager remove ID. If \
+             a quorum will not return: certus cluster recover",
         );
     }
     managers.state.set_migration_obstacle(why.clone());

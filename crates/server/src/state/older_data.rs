@@ -56,7 +56,9 @@ impl OlderData {
             return Ok(());
         }
         if !try_features(&self.managers, Feature::Resume).await? {
-            warn!("the log cannot record this start while a manager is away: older data could go unnoticed");
+            warn!(
+                "the log cannot record this start while a manager is unreachable: older data could go unnoticed"
+            );
             return Ok(());
         }
         match state.propose(&Command::Resume { by: self.managers.own.clone() }).await? {

@@ -23,7 +23,7 @@ const REPLY_WITHIN: Duration = Duration::from_secs(2);
 const AWAY_AFTER: i64 = 5;
 
 pub(crate) const NO_MAJORITY: &str =
-    "no majority of the managers answers: nothing is issued, renewed or revoked";
+    "no quorum of the managers answers: nothing is issued, renewed or revoked";
 
 /// The result of a poll: all managers on record except the polling manager.
 #[derive(Debug, Default)]
@@ -283,7 +283,7 @@ impl Managers {
         request: v1::RollCallRequest,
         counts: impl Fn(&Present) -> bool,
     ) -> Result<(), StateError> {
-        let message = "no majority of the managers answers, so nothing can be decided: nothing was changed";
+        let message = "no quorum of the managers answers, so nothing can be decided: nothing was changed";
         let lacks = |poll: &ManagerPoll| self.lacks_majority(poll, &counts, message);
         match lacks(&self.poll_until(request, |poll| lacks(poll).is_none()).await?) {
             Some(why) => Err(StateError::Explained(why)),
@@ -350,8 +350,9 @@ impl Managers {
             .fact("there", answering.join(", "))
             .fact("away", poll.away_text(self.state.now()));
         Some(why.hint(
-            "start the managers that are away. If they run, this one may be cut off: ask them with --manager. If they \
-             are lost for good, stop the one manager that shall be left, and run on its machine: certus cluster recover",
+            "start the unreachable managers. If they are running, this manager may be cut off from them: ask \
+             them with --manager. If they are lost for good, stop the one manager that you want to keep, and \
+             run on its machine: certus cluster recover",
         ))
     }
 

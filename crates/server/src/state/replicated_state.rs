@@ -299,7 +299,7 @@ const APPLIED_WITHIN: Duration = Duration::from_secs(2);
 /// Returns the error of a command that is in the log but not committed. The command may still be committed
 /// when more managers are back.
 pub(crate) fn undecided() -> Diagnostic {
-    let message = "it is not decided, and may still take effect when most of the managers answer again";
+    let message = "it is not decided, and may still take effect when a quorum of the managers answers again";
     Diagnostic::new(error_code::UNAVAILABLE, message).hint(
         "check whether it did before you repeat it: certus manager list, certus node info ID, certus token \
          list",
@@ -363,9 +363,9 @@ impl Explain for StateError {
             StateError::Store(error) => with_cause(error),
             StateError::Proposal(ProposeError::NotLeading { leader: None }) => {
                 let message =
-                    "no manager leads now: a majority of the voters must reach each other to decide anything";
+                    "no manager leads now: a quorum of the voters must reach each other to decide anything";
                 Diagnostic::new(error_code::UNAVAILABLE, message).hint(
-                    "start the managers that certus cluster status shows as away. If several have new \
+                    "start the managers that certus cluster status shows as unreachable. If several have new \
                      addresses: certus manager start --manager HOST:PORT,HOST:PORT",
                 )
             }
@@ -382,7 +382,7 @@ impl Explain for StateError {
             StateError::Explained(why) => why.clone(),
             StateError::Elsewhere { .. } | StateError::Behind => {
                 Diagnostic::new(error_code::UNAVAILABLE, self.to_string())
-                    .hint("the same call may succeed later, or at another manager. If that lasts: certus cluster status")
+                    .hint("the same call may succeed later, or at another manager. If that persists: certus cluster status")
             }
             StateError::Mismatched { .. } => Diagnostic::new(error_code::UNAVAILABLE, self.to_string()),
         }

@@ -25,7 +25,7 @@ impl Sender<'_> {
     /// Returns the message after a restore or a recovery. `open` has the alarms that this manager knows as announced.
     pub(super) fn restored(&self, open: &[v1::ActiveAlarm]) -> v1::Notification {
         let open = Vec::from_iter(open.iter().map(|alarm| &alarm.kind));
-        let text = "the cluster was restored or recovered, so earlier alarms may get no end. `certus cluster status` shows those that last";
+        let text = "the cluster was restored or recovered, so earlier alarms may never be reported as ended. `certus cluster status` shows the active ones";
         self.message(json!({ "event": "restored", "open": open }), text, &[])
     }
 
@@ -34,13 +34,13 @@ impl Sender<'_> {
     }
 
     pub(super) fn repeat(&self, alarm: &Alarm, subjects: &[String]) -> v1::Notification {
-        self.of_alarm("repeat", ", and not over", alarm, subjects)
+        self.of_alarm("repeat", ", still active", alarm, subjects)
     }
 
     pub(super) fn end(&self, kind: Kind, ending: Ending, subjects: &[String]) -> v1::Notification {
         let (outcome, word, more) = match ending {
             Ending::Resolved => ("resolved", "resolved", ""),
-            Ending::Improved => ("improved", "ended", ", but another alarm about it lasts"),
+            Ending::Improved => ("improved", "ended", ", but another alarm about it is still active"),
             Ending::Withdrawn => ("withdrawn", "ended", ", by a revocation or a removal"),
             Ending::Over | Ending::Pending => ("over", "no longer reported", ""),
         };

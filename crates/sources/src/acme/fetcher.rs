@@ -100,7 +100,7 @@ impl AcmeFetcher {
                 names = self.names(),
                 next_try_secs = left,
                 hint = "certus acme renew tries at once",
-                "the pause after the last try at the ACME CA goes on"
+                "the node still waits after its last attempt at the ACME CA"
             );
             return Some(Duration::from_secs(left));
         }

@@ -59,11 +59,11 @@ impl Issuer {
             // The details are those of the rule, and are in the manager's log.
             Some(_) => Diagnostic::new(
                 error_code::UNAVAILABLE,
-                "the managers cannot read the keys of the token's issuer",
+                "the managers cannot read the keys of the JWT's identity provider",
             )
             .hint("an operator finds the reason with `certus admit test`"),
             None if may_pass => Diagnostic { code: error_code::UNAVAILABLE, ..why.explain() }
-                .hint(format!("try again: the managers read the issuer's keys every {REFRESH} at most")),
+                .hint(format!("try again: the managers read the provider's keys every {REFRESH} at most")),
             None => why.explain(),
         })
     }

@@ -321,7 +321,9 @@ fn body_of(url: &Uri, response: Response<Bytes>) -> Result<Bytes, VaultError> {
     let why = refused("Vault refused the request").fact("URL", shown(url)).fact("status", status.as_u16());
     let why = if error_text.is_empty() { why } else { why.fact("Vault says", &error_text) };
     let why = match status {
-        StatusCode::FORBIDDEN => why.hint("the token has ended, or its policy does not allow this path"),
+        StatusCode::FORBIDDEN => {
+            why.hint("the Vault token has expired, or its policy does not allow this path")
+        }
         StatusCode::NOT_FOUND => why.hint("check the path and the mount"),
         StatusCode::SERVICE_UNAVAILABLE => why.hint("unseal the server"),
         _ => why,

@@ -90,8 +90,7 @@ impl Session<'_> {
             der => der?,
         };
         let list = Crl::from_der(&der).and_then(|list| list.check_signed_by(issuer).map(|()| list));
-        let list =
-            list.map_err(|error| refused("a revocation list cannot be used").fact("because", error))?;
+        let list = list.map_err(|error| refused("a CRL cannot be used").fact("because", error))?;
         let revocations = list.entries().map(|entry| Revocation {
             cert: CertId { issuer: issuer.key_hash(), serial: entry.serial },
             at: entry.at,

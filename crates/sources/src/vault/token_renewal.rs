@@ -17,7 +17,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(1), REFUSED_PAUSE);
 /// The longest time between two renewals.
 const INTERVAL_SECS_MAX: u64 = 3_600;
 
-const NEW_TOKEN: &str = "put a new token into the file before this one ends";
+const NEW_TOKEN: &str = "put a new token into the file before this one expires";
 
 /// The renewal state of the token in the file.
 pub(super) struct TokenRenewal {
@@ -79,7 +79,7 @@ impl TokenRenewal {
             self.warning = None;
         } else if self.warning.is_none() {
             // Leases shrink as the token approaches its maximum TTL.
-            tracing::warn!(ends_in_secs = secs, hint = NEW_TOKEN, "the Vault token ends soon");
+            tracing::warn!(ends_in_secs = secs, hint = NEW_TOKEN, "the Vault token expires soon");
             self.warning = Some(Warning::ExpiresSoon);
         }
         Duration::from_secs(if secs == 0 {

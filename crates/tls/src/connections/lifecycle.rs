@@ -188,7 +188,7 @@ impl Explain for CutReason {
 
 /// The error of reads and writes on a connection that was cut.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the connection was cut")]
+#[error("the connection was terminated")]
 pub struct Cut {
     /// The reason why the connection was cut.
     #[source]
@@ -198,7 +198,7 @@ pub struct Cut {
 impl Explain for Cut {
     fn explain(&self) -> Diagnostic {
         let mut diagnostic = self.reason.explain();
-        diagnostic.message = format!("the connection was cut: {}", diagnostic.message);
+        diagnostic.message = format!("the connection was terminated: {}", diagnostic.message);
         diagnostic
     }
 }

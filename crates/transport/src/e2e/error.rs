@@ -143,9 +143,9 @@ impl Explain for E2eError {
             E2eError::Refused { peer, why } => why.clone().fact("agent", peer),
             E2eError::Differs { here, there } => {
                 failed().fact("here", here).fact("there", there).hint(if here == there {
-                    "TLS ends between the two sides: if that is your own proxy, configure it on both sides"
+                    "TLS is terminated between the two sides: if that is your own proxy, configure it on both sides"
                 } else {
-                    "configure the same transport on both sides, and a proxy that ends TLS on both or neither"
+                    "configure the same transport on both sides, and a proxy that terminates TLS on both or neither"
                 })
             }
             E2eError::NotForUs { us, here } => failed()

@@ -164,7 +164,7 @@ pub(super) fn required_by(
     };
     if !chosen.overlaps(possible) {
         let allowed = format!(
-            "--as {}, where logins have had this address. Or block her id instead, or her address in the other claim",
+            "--as {}, the claims in which logins had this address. Or block the person's id, or their address in the other claim",
             possible.names().join(",")
         );
         return Err(Refusal::out_of_bounds("claim of the address", allowed, chosen.names().join(",")).into());

@@ -81,10 +81,10 @@ pub(in crate::decide) fn check_replaceable(
         && read::last_admission(view, &node)?.is_some()
     {
         let allowed = format!(
-            "another id; or no token, and `certus block remove {}/{}` when the thief's last JWT has expired",
+            "another id. To reuse this id, wait until the attacker's last JWT has expired, then run `certus block remove {}/{}` and create no token",
             node.role, node.id
         );
-        let actual = "that of a stolen machine, whose block keeps the thief out of its scale set";
+        let actual = "the id of a compromised machine, whose block keeps the attacker out of its scale set";
         return Err(Refusal::out_of_bounds("id of the token", allowed, actual).into());
     }
     Ok(())

@@ -175,13 +175,13 @@ fn accept(change_set: &ChangeSet<'_>, signature: &RootSignature) -> Result<(), A
     if !(2..CHAIN_MAX).contains(&signature.path.len()) {
         let allowed = format!("2 to {}", CHAIN_MAX - 1);
         return Err(
-            Refusal::out_of_bounds("certificates of the company", allowed, signature.path.len()).into()
+            Refusal::out_of_bounds("certificates of the external CA", allowed, signature.path.len()).into()
         );
     }
     let path: Vec<Certificate> = signature
         .path
         .iter()
-        .map(|der| parse_certificate("company's chain", der))
+        .map(|der| parse_certificate("external CA's chain", der))
         .collect::<Result<_, _>>()?;
     let signing = read::signing_root(change_set.view)?.map(|root| root.key_hash);
     if signing != Some(signature.root) || path[0].key_hash() != signature.root {
@@ -189,12 +189,18 @@ fn accept(change_set: &ChangeSet<'_>, signature: &RootSignature) -> Result<(), A
     }
     // Chains are still below the former root, and would lose their path to the company.
     if company::root_awaiting_lists(change_set.view)?.is_some() {
-        let expected = "a new root whose revocation list other programs have loaded".to_owned();
-        return Err(Refusal::RotationState { expected, actual: "one that waits for them".to_owned() }.into());
+        let expected = "a new root whose CRL applications have loaded".to_owned();
+        return Err(Refusal::RotationState {
+            expected,
+            actual: "a new root that still waits for applications".to_owned(),
+        }
+        .into());
     }
     for ca in &path[1..] {
         if read::root(change_set.view, &ca.key_hash())?.is_some() {
-            return Err(Refusal::mismatch("company's chain", "CAs outside the cluster", &ca.subject).into());
+            return Err(
+                Refusal::mismatch("external CA's chain", "CAs outside the cluster", &ca.subject).into()
+            );
         }
     }
     let valid = company::valid_signatures(change_set.view, change_set.at)?;

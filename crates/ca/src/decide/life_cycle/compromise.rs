@@ -92,7 +92,7 @@ pub(super) fn operator(
         None => rules::block_deleted(change_set, node, Reason::KeyCompromise)?,
     };
     if node.role != Role::Client || node == by {
-        let why = "only an operator can be reported, and only by another admin".to_owned();
+        let why = "only an operator can be reported as compromised, and only by another admin".to_owned();
         return Err(Refusal::NotPermitted { by: by.clone(), why }.into());
     }
     let since = UnixTime::from_secs(i64::MIN);

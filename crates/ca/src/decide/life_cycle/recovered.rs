@@ -37,7 +37,7 @@ pub(super) fn withdrawal(
     change_set.require_manager(by)?;
     let view = change_set.view;
     let (Some(mut head), true) = (read::journal::head(view)?, read::journal::lacks(view, entry)?) else {
-        return Err(Refusal::AlreadyExists { what: "this withdrawal".to_owned() }.into());
+        return Err(Refusal::AlreadyExists { what: "this recovered change".to_owned() }.into());
     };
     let mut later = read::journal::restores(view)?
         .into_iter()

@@ -41,7 +41,7 @@ pub(super) fn record_chain(
         && *lowered < grant
     {
         return Err(Refusal::out_of_bounds(
-            "grant",
+            "permission level",
             format!("at most {lowered}: it was lowered after the backup"),
             grant,
         )

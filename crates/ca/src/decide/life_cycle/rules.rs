@@ -34,7 +34,7 @@ pub(super) fn set(
         return Err(Refusal::out_of_bounds("role of a rule", "worker or client", rule.role).into());
     }
     if rule.role != Role::Client && rule.grant != Grant::None {
-        return Err(Refusal::out_of_bounds("grant", "none for a worker", rule.grant).into());
+        return Err(Refusal::out_of_bounds("permission level", "none for a worker", rule.grant).into());
     }
     let longest = change_set.cluster.lifetime_of(rule.role);
     if let Some(lifetime) = rule.lifetime.filter(|lifetime| !(LEAF_LIFETIME_MIN..=longest).contains(lifetime))

@@ -42,17 +42,20 @@ pub(super) fn set_terms(
     let count = names.len() + ranges.unwrap_or(&options.ranges).len();
     if !(names_min..=San::PER_CERTIFICATE_MAX).contains(&count) {
         let allowed = format!("{names_min} to {}", San::PER_CERTIFICATE_MAX);
-        return Err(Refusal::out_of_bounds("number of names", allowed, count).into());
+        return Err(Refusal::out_of_bounds("number of SANs", allowed, count).into());
     }
     if let Some(range) = ranges.and_then(<[IpRange]>::first).filter(|_| role.is_some()) {
         return Err(
-            Refusal::out_of_bounds("IP range", "none: only tokens for services have ranges", range).into()
+            Refusal::out_of_bounds("IP range", "none: only EAB credentials have IP ranges", range).into()
         );
     }
     if let Some(after) = terms.forget_after.filter(|_| role != Some(Role::Worker)) {
-        return Err(
-            Refusal::out_of_bounds("time until removal", "none: only workers are forgotten", after).into()
-        );
+        return Err(Refusal::out_of_bounds(
+            "time until removal",
+            "none: only workers are deleted automatically",
+            after,
+        )
+        .into());
     }
     if let Some(profile) = terms.profiles.first().filter(|_| role.is_some()) {
         return Err(Refusal::out_of_bounds(
@@ -111,9 +114,11 @@ fn withdraw_names(
         }
         // Nothing makes an operator renew.
         if *role == Role::Client {
-            let allowed =
-                format!("all that {} has; first run: certus cluster operators remove {0}", node.identity.id);
-            return Err(Refusal::out_of_bounds("list of names", allowed, "fewer").into());
+            let allowed = format!(
+                "all SANs that {} has; to remove one, first run: certus cluster operators remove {0}",
+                node.identity.id
+            );
+            return Err(Refusal::out_of_bounds("list of SANs", allowed, "fewer").into());
         }
         change_set.change(Change::Direct { node: node.identity, directive: Directive::RenewNow });
     }
@@ -240,8 +245,9 @@ fn check_terms_fit(change_set: &ChangeSet<'_>, issuer_lifetime: Lifetime) -> Res
         Ok(found.is_none())
     })?;
     let Some((lifetime, token)) = found else { return Ok(()) };
-    let allowed =
-        format!("at most {most} with these issuers: certus token set {token} --leaf-lifetime default");
+    let allowed = format!(
+        "at most {most} with these intermediate CAs: certus token set {token} --leaf-lifetime default"
+    );
     Err(Refusal::out_of_bounds(&format!("leaf lifetime of token {token}"), allowed, lifetime).into())
 }
 

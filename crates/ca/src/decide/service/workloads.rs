@@ -28,7 +28,7 @@ pub(super) fn allow(
         );
     }
     if let Some(bad) = nodes.iter().find(|nodes| !WorkloadRule::is_pattern(nodes)) {
-        let allowed = "the id of a worker, or its beginning and *";
+        let allowed = "the id of a worker, or a prefix followed by *";
         return Err(Refusal::out_of_bounds("pattern", allowed, shorten(bad, NodeId::CHARS_MAX)).into());
     }
     let mut others = read::workload_rules(change_set.view, None)?;

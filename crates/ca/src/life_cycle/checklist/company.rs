@@ -14,14 +14,15 @@ impl List<'_> {
         let (is_planned, until_then) = match self.company {
             Some(CompanyState::Awaited) => (
                 true,
-                "chains stay below the former root, while its issuers last. Afterwards there is no --undo",
+                "chains still lead to the previous root, for as long as its intermediate CAs are valid. Once the answer is installed, --undo is no longer possible",
             ),
-            Some(CompanyState::ThroughFormerRoot) => {
-                (true, "chains lead to the company through a former root, whose list cannot grow")
-            }
+            Some(CompanyState::ThroughFormerRoot) => (
+                true,
+                "chains lead to the external root CA through a previous root, whose CRL can no longer be updated",
+            ),
             Some(CompanyState::Missing | CompanyState::Expired) => (
                 false,
-                "programs with only the company's root refuse the cluster. If there is none: certus cluster root remove-signature --yes",
+                "applications that trust only the external root CA refuse the cluster's certificates. If you have no such application: certus cluster root remove-signature --yes",
             ),
             Some(CompanyState::Signed) | None => return Ok(()),
         };
@@ -29,7 +30,8 @@ impl List<'_> {
             true => "certus cluster root request --output FILE --root-key KEY",
             false => "certus cluster root request --output FILE",
         };
-        let text = format!("have the company sign the root, and install its answer. Until then {until_then}");
+        let text =
+            format!("have the external CA sign the root, and install its answer. Until then {until_then}");
         if let Some(step) = self.add("company", text, &[request, "certus cluster root complete ANSWER"]) {
             step.is_planned = is_planned;
         }
@@ -42,7 +44,7 @@ impl List<'_> {
             return;
         }
         let text = format!(
-            "issue these again by hand, or revoke them ({}): their chains lack the current signature, and the company's programs refuse them once the former one has ended",
+            "reissue or revoke these manually issued certificates ({}). Their chains lack the external CA's current signature, so applications that trust the external root CA will refuse them once the previous signature has expired or is revoked",
             named(&outstanding.outdated_chains)
         );
         if let Some(step) = self.add("company-chains", text, &["certus cert list --services"]) {
@@ -63,8 +65,10 @@ impl List<'_> {
                 continue;
             };
             let more = match ca.key_sealed.is_empty() {
-                true => ". Then publish the adopted CA's new list: certus cluster crl --add FILE",
-                false => ". The tick puts them on the list that the cluster signs for the adopted CA",
+                true => ". Then publish the imported CA's new CRL: certus cluster crl --add FILE",
+                false => {
+                    ". Marking this task as done adds them to the CRL that the cluster signs for the imported CA"
+                }
             };
             step.text += if step.text.contains(more) { "" } else { more };
         }
@@ -79,7 +83,7 @@ impl List<'_> {
         // Holders may still present the signature of a root that nobody has stolen.
         let when = match cause {
             Cause::Restore => {
-                Some("once every node and service has its certificate from the restored cluster")
+                Some("once every node and application has a certificate from the restored cluster")
             }
             _ if cause.is_planned()
                 || self
@@ -87,7 +91,7 @@ impl List<'_> {
                     .iter()
                     .any(|open| open.task == Task::RevokeSignatures && is_planned_since(open)) =>
             {
-                Some("once services have renewed, and every operator and absent node has connected")
+                Some("once applications have renewed, and every operator and offline node has connected")
             }
             _ => None,
         };
@@ -96,22 +100,26 @@ impl List<'_> {
         let list = |all: &[&(RootSignature, bool)]| {
             Vec::from_iter(all.iter().map(|(one, _)| one.to_string())).join(", ")
         };
-        let ask = "have the company revoke these certificates";
+        let ask = "have the external CA revoke these certificates";
         let what = match (when.filter(|_| !later.is_empty()), at_once.is_empty()) {
             (None, _) => format!("{ask}: {}", list(&at_once)),
             (Some(when), true) => format!("{when}, {ask}: {}", list(&later)),
             (Some(when), false) => {
-                format!("{ask} at once: {}; and, {when}, these: {}", list(&at_once), list(&later))
+                format!(
+                    "{ask} at once: {}. Then, {when}, have it revoke these: {}",
+                    list(&at_once),
+                    list(&later)
+                )
             }
         };
         let replaces_root = self.steps.iter().any(|step| step.name == Task::ReplaceRoot.name());
         let more = if self.company.is_some() && replaces_root {
-            " Replacing the root adds its own to this list."
+            " When you replace the root, its certificate is added to this task."
         } else {
             ""
         };
         format!(
-            "{what}.{more} The same goes for any other certificate or open request for a root that has ended. Until then its programs accept whatever the keys of those roots sign"
+            "{what}.{more} Do the same for any other certificate or pending request for a root that the cluster no longer trusts. Until then, applications that trust the external root CA accept whatever the keys of those roots sign"
         )
     }
 }

@@ -17,7 +17,7 @@ impl List<'_> {
         match task {
             Task::StopLost(ids) => step(
                 &format!(
-                    "keep the lost managers ({}) from starting with their old data: delete it, or run `systemctl disable --now certus-manager` there. Leave one that has joined anew as it is. Report a stolen one: certus manager remove ID --compromised",
+                    "keep the lost managers ({}) from starting with their old data: delete the data, or run `systemctl disable --now certus-manager` on their machines. Skip a manager that has joined again. If one is compromised: certus manager remove ID --compromised",
                     named(ids)
                 ),
                 "",
@@ -30,19 +30,19 @@ impl List<'_> {
                 "certus manager list",
             ),
             Task::ReplaceRoot if self.has_stray_root => step(
-                "replace the root, even if its key was offline: the intruder may have the key from an undone or lost rotation, and other programs accept that too",
+                "replace the root, even if its key was offline. The attacker may have the key from an undone or lost rotation, and applications accept that key too",
                 replace_root,
             ),
-            Task::ReplaceRoot => step("replace the root: the intruder may have its key", replace_root),
+            Task::ReplaceRoot => step("replace the root: the attacker may have its key", replace_root),
             Task::JudgeRoot => step(
                 &format!(
-                    "decide whether the intruder can have a root's key: yes if the theft can have begun before that key went offline, if the stolen manager was down at that time, or if it held a backup with that key{}. Tick this off only if not. Otherwise run: {replace_root}",
-                    if self.is_restored { ". Also yes if a restore has lost a rotation, or a time in which the key was online" } else { "" }
+                    "decide whether the attacker can have a root key. Assume so if any of these is true: the compromise may have begun before that key went offline; the compromised manager was down when the key went offline; it held a backup with that key{}. If none is true, mark this task as done. Otherwise run: {replace_root}",
+                    if self.is_restored { "; a restore lost a rotation, or a period in which the key was online" } else { "" }
                 ),
                 "",
             ),
             Task::SignList => step(
-                "on a manager's machine, bring the root's key online: it signs the issuers of new managers, and the list that tells other programs of distrusted ones",
+                "on a manager's machine, bring the root's key online. It must sign the intermediate CAs of new managers, and the CRL that tells applications which intermediate CAs are distrusted",
                 if in_token {
                     "certus cluster root bring-online URI --data-dir DIR"
                 } else {
@@ -50,26 +50,26 @@ impl List<'_> {
                 },
             ),
             Task::Review => (
-                "look for nodes, certificates, names in tokens, settings and ended blocks that the intruder has made; PERIOD, such as 3d, goes back to the intrusion. End them: certus node remove NODE, certus cert revoke SERIAL, certus token set ID --remove-san NAME, certus cluster set, certus block add NAME".to_owned(),
+                "look for changes that the attacker made: nodes, certificates, SANs in tokens, settings and removed blocks. Choose a PERIOD, such as 3d, that reaches back to the compromise. To undo them: certus node remove NODE, certus cert revoke SERIAL, certus token set ID --remove-san NAME, certus cluster set, certus block add NAME".to_owned(),
                 vec!["certus node list".to_owned(), "certus cluster audit --all --since PERIOD".to_owned()],
             ),
             Task::LostWorkers => step(
-                "start each worker that a distrusted issuer has signed in the lost time with its data directory and a new token: certus token create --id ID. That includes the issuers of all managers on no record, and workers that are off, expired or waiting for approval. The managers may not know them, and they may have the only copy of withdrawals. For one that stays away, repeat these from your --audit-log",
+                "bring back each worker that got a certificate from a distrusted intermediate CA after the backup. Start it with its data directory and a new join token: certus token create --id ID. The intermediate CAs of managers that are not in the database count too. Include workers that are off, expired or waiting for approval. The managers may not know these workers, which may have the only copy of revocations and blocks. If a worker does not come back, repeat those from your --audit-log",
                 "certus approve --restored --dry-run",
             ),
             Task::Unblocked(node) => step(
                 &format!(
-                    "{name} was blocked in the lost time, and has joined since by a token with --replace, which ends a block. Tick this off if that was meant. Otherwise first run: certus block add {name}",
+                    "{name} was blocked after the backup. It has since joined with a --replace token, which removes a block. If you intended that, mark this task as done. Otherwise first run: certus block add {name}",
                     name = format_args!("{}/{}", node.role, node.id)
                 ),
                 "",
             ),
             Task::RepeatLost => step(
-                "repeat the changes that were lost: rules, workloads, names, tokens and ACME accounts, and each withdrawal that no node has returned. Your --audit-log has them. Begin with each theft of a manager or the root, which nodes may be unable to report: certus manager remove ID --compromised, certus cluster root rotate --compromised",
+                "repeat the changes that were lost: rules, workloads, SANs, tokens and ACME accounts, and each revocation, block or removal that no node has reported. Your --audit-log has them. Begin with any compromise of a manager or the root, because nodes may be unable to report it: certus manager remove ID --compromised, certus cluster root rotate --compromised",
                 "certus approve --restored --dry-run",
             ),
             Task::RepeatMistimed => (
-                "repeat what you did while the clocks were ahead: tokens and certificates by hand from then are useless, and tokens that seemed to have expired stay closed. Nodes that are `untrusted` are refused until they have connected and renewed".to_owned(),
+                "repeat what you did while the clocks were ahead. Tokens and manually issued certificates from that time are unusable, and tokens that seemed to have expired stay expired. Nodes in the state `untrusted` are refused until they have connected and renewed".to_owned(),
                 vec!["certus cluster audit --all --since PERIOD".to_owned(), "certus node list".to_owned()],
             ),
             Task::RevokeSignatures => step(&self.revocation_text(cause), ""),
@@ -77,33 +77,33 @@ impl List<'_> {
                 if matches!(cause, Cause::Rotation(root) if !self.lineage.contains(root)) =>
             {
                 step(
-                    "give the current roots to the other programs whose file no worker keeps. Those with only the root of an undone or lost rotation refuse the cluster",
+                    "give the current roots to each application whose CA file no worker updates. Applications that trust only the root of an undone or lost rotation refuse the cluster's certificates",
                     "certus cluster bundle --output ca.crt --force",
                 )
             }
             Task::RootFiles if cause.is_planned() && self.company.is_some() => step(
-                "give the current roots to the other programs that have neither the company's root nor a file that a worker keeps. No chain leads to a former root once the company has signed a new one",
+                "give the current roots to each application that does not trust the external root CA and whose CA file no worker updates. Once the external CA has signed a new root, no chain leads to the previous root",
                 "certus cluster bundle --output ca.crt --force",
             ),
             Task::RootFiles if cause.is_planned() => step(
-                "give the current roots to the other programs whose file no worker keeps. After a planned rotation, they have time until the former root expires",
+                "give the current roots to each application whose CA file no worker updates. After a planned rotation, you have until the previous root expires",
                 "certus cluster bundle --output ca.crt --force",
             ),
             Task::RootFiles => step(
-                "give the current root to the other programs whose file no worker keeps, and to each ConfigMap certus-root that the managers do not publish. Replace their files of lists too, from `certus cluster crl`. Until then an intruder can deceive them",
+                "give the current root to each application whose CA file no worker updates, and to each ConfigMap certus-root that the managers do not publish. Also replace their CRL files with the output of `certus cluster crl`. Until then the attacker can present certificates that they accept",
                 "certus cluster bundle --output ca.crt --force",
             ),
             Task::Urls => step(
-                "a URL with the pin of an ended root no longer works: give CI jobs and machines with --oidc the current one, which `certus cluster status` prints",
+                "give CI jobs and machines that use --oidc the current cluster URL, which `certus cluster status` prints. A URL with the fingerprint of a root that is no longer trusted does not work",
                 "",
             ),
             Task::Pods => step(
-                "restart the pods with a podCertificate, which may be refused: kubectl delete pod -n NAMESPACE NAME",
+                "restart the pods that use a podCertificate, because their certificates may be refused: kubectl delete pod -n NAMESPACE NAME",
                 "",
             ),
             Task::Rejoin { id, address } => (
                 format!(
-                    "let a manager join in place of {id}. Run the second command on its machine, with an empty data directory"
+                    "add a manager in place of {id}. Run the second command on the new manager's machine, with an empty data directory"
                 ),
                 vec![
                     format!(
@@ -118,17 +118,17 @@ impl List<'_> {
             ),
             Task::Operators(ids) => step(
                 &format!(
-                    "the other operators were revoked ({}). Each real one runs `certus login URL --force --id NEW-ID` with the URL of `certus cluster status`, and you approve it: certus approve CODE --grant GRANT. Those with --sso or --oidc only log in again, once their rule is confirmed",
+                    "the other operators were revoked ({}). Each legitimate operator runs `certus login URL --force --id NEW-ID` with the URL from `certus cluster status`, and you approve the request: certus approve CODE --grant GRANT. Operators who use --sso or --oidc just log in again once their join rule is confirmed",
                     named(ids)
                 ),
                 "",
             ),
             Task::Tokens => step(
-                "tokens were closed. Create those again that you still need: certus token create",
+                "tokens were revoked. Recreate those that you still need: certus token create",
                 "",
             ),
             Task::Webhook => step(
-                "the intruder knows the webhook's URL and secret, or has set them: make the receiver refuse both, and write the new URL to FILE",
+                "the attacker knows the webhook's URL and secret, or has changed them. Make the receiver refuse both, and write the new URL to FILE",
                 "certus cluster set --notify-file FILE",
             ),
             Task::TakeOffline => step(
@@ -142,9 +142,9 @@ impl List<'_> {
             Task::Backup => step(
                 match cause {
                     Cause::Rotation(_) => {
-                        "on a manager's machine, make a backup: an older one can restore another root"
+                        "on a manager's machine, make a backup: an older backup would restore a different root"
                     }
-                    _ => "on a manager's machine, make a backup. One from before the steps above does not count",
+                    _ => "on a manager's machine, make a backup. A backup from before the tasks above does not count",
                 },
                 "certus cluster backup FILE --data-dir DIR",
             ),
@@ -153,9 +153,9 @@ impl List<'_> {
                 let open = self.tasks.iter().filter(|open| open.task == Task::OldBackups);
                 let texts = open.map(|open| match open.cause.is_planned() {
                     true => format!(
-                        "destroy the undone root's key, or that of a lost rotation: the backups from its time, and any copy in a file or a PKCS#11 token. Other programs still accept what it signs. If somebody may have it, run: {replace_root}"
+                        "destroy the root key of the undone or lost rotation: delete the backups from that time, and any copy in a file or a PKCS#11 token. Applications still accept what that key signs. If somebody else may have it, run: {replace_root}"
                     ),
-                    false => "destroy the backups from before this incident: they restore the stolen keys".to_owned(),
+                    false => "destroy the backups from before this incident: they would restore the compromised keys".to_owned(),
                 });
                 step(&Vec::from_iter(texts).join(". Also "), "")
             }

@@ -266,7 +266,7 @@ impl Comparison<'_> {
             }
             LifeCycleCommand::ReportOperator { node, .. } => self
                 .first_restore_of(node)?
-                .map(|_| (HolderKind::Operator, format!("admitted by {}", node.id))),
+                .map(|_| (HolderKind::Operator, format!("enrolled by {}", node.id))),
             LifeCycleCommand::RevokeAll { selection: Selection::Services, .. } => {
                 Some((HolderKind::Service, "of any account".to_owned()))
             }
@@ -355,15 +355,17 @@ impl Comparison<'_> {
                 }
                 Event::LifeCycle(
                     LifeCycleEvent::RootSigned { .. } | LifeCycleEvent::RootSignatureRemoved,
-                ) => settings.insert("the company's signature in `cluster status`", record.at),
+                ) => settings.insert("the external CA's signature in `cluster status`", record.at),
                 Event::LifeCycle(LifeCycleEvent::NodeSubjectSet { .. }) => {
                     settings.insert("--node-subject", record.at)
                 }
                 Event::LifeCycle(LifeCycleEvent::StepEnded { name, .. })
                     if name == Task::RevokeSignatures.name() =>
                 {
-                    settings
-                        .insert("the step revoke-signatures: ask the company what it has revoked", record.at)
+                    settings.insert(
+                        "the task revoke-signatures: ask the external CA what it has revoked",
+                        record.at,
+                    )
                 }
                 Event::PublicUrlChanged { .. } => settings.insert("--url", record.at),
                 Event::LifeCycle(LifeCycleEvent::WebhookChanged { .. }) => {

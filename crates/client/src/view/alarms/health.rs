@@ -45,7 +45,7 @@ impl Found<'_> {
         let all = steps::of(self.status);
         let Some(first) = all.first() else { return };
         let kind = if all.iter().all(|step| step.is_planned) { Kind::PlannedSteps } else { Kind::StepsLeft };
-        let message = format!("{} left{}", count(all.len() as u64, "step"), steps::causes(all));
+        let message = format!("{} left{}", count(all.len() as u64, "task"), steps::causes(all));
         let why = own(kind, message).fact("next", &first.text);
         self.of_cluster(
             kind,

@@ -74,8 +74,12 @@ pub fn missed_rotation(status: &v1::ClusterStatus) -> Option<String> {
         .iter()
         .filter(|one| one.since.map_or(is_recent, |since| since < began_at + SILENT_SECS));
     let missed = Vec::from_iter(missed.map(|one| short_node(&one.node)));
-    (!missed.is_empty())
-        .then(|| format!("away, and may trust the roots from before the last rotation: {}", named(&missed)))
+    (!missed.is_empty()).then(|| {
+        format!(
+            "these workers are offline, and may still trust the roots from before the last rotation: {}",
+            named(&missed)
+        )
+    })
 }
 
 impl Found<'_> {
@@ -163,9 +167,11 @@ impl Found<'_> {
         let away = conditions.ids(NodeState::Away);
         let sentences = ["worker {} is connected to no manager", "{} workers are connected to no manager"];
         let hint = match status.undecided {
-            Some(_) => "a manager without a majority sends its workers away. They return with the majority",
+            Some(_) => {
+                "a manager without a quorum disconnects its workers. They reconnect when the quorum is back"
+            }
             None => {
-                "a worker that is away learns of no revocation and of no new root. Start it, or remove it: `certus node remove ID`"
+                "an offline worker does not learn of revocations or new roots. Start it, or remove it: `certus node remove ID`"
             }
         };
         let mut why = own(Kind::Away, sentence(sentences, &away, away.len() as u64, cut.offline)).hint(hint);
@@ -186,11 +192,11 @@ impl Found<'_> {
         let behind = Vec::from_iter(behind.map(|node| short_node(&node.node)));
         let is_cut = behind.len() == status.connected.len() && (behind.len() as u64) < status.connected_count;
         let sentences = [
-            "node {} does not enforce the last change of trust yet",
-            "{} connected nodes do not enforce the last change of trust yet",
+            "node {} does not enforce the latest trust update yet",
+            "{} connected nodes do not enforce the latest trust update yet",
         ];
         let why = own(Kind::Behind, sentence(sentences, &behind, behind.len() as u64, is_cut));
-        self.add(Kind::Behind, behind, !is_cut, why.hint("if that lasts, check the log of the node"));
+        self.add(Kind::Behind, behind, !is_cut, why.hint("if that persists, check the log of the node"));
     }
 
     /// Adds the alarms about withdrawn access that may remain, and about programs.

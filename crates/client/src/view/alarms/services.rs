@@ -28,7 +28,7 @@ impl Found<'_> {
                     names: by_hand.iter().map(service_name).collect(),
                 },
                 if by_hand.iter().any(has_expired) { EXPIRED_BY_HAND } else { DUE_BY_HAND },
-                "issue each again with the same names and type of key: `certus cert sign --cluster` or `certus cert issue --cluster`. Or revoke it by its serial, which `certus cluster status` shows",
+                "reissue each with the same SANs and key type: `certus cert sign --cluster` or `certus cert issue --cluster`. Or revoke it by its serial, which `certus cluster status` shows",
             ),
         ];
         for (kind, v1::Names { count, mut names }, sentences, hint) in due {
@@ -44,7 +44,7 @@ impl Found<'_> {
         let (certs, count) = (&outstanding.last_expired_services, outstanding.expired_services);
         let names = Vec::from_iter(certs.iter().map(service_name));
         let mut why = own(Kind::ServiceExpired, sentence(EXPIRED, &names, count, false)).hint(
-            "check its ACME client, or issue it again by hand. If nothing uses it: `certus cert revoke SERIAL`",
+            "check its ACME client, or reissue it manually. If nothing uses it: `certus cert revoke SERIAL`",
         );
         why.facts.extend(certs.iter().map(|cert| {
             let serial = format::serial(&format::of_service(cert)).map(|serial| serial.to_string());
@@ -56,14 +56,12 @@ impl Found<'_> {
     }
 }
 
-const EXPIRED: [&str; 2] = ["the certificate of {} has expired", "{} certificates of services have expired"];
-const OVERDUE: [&str; 2] = [
-    "the certificate of {} was not renewed in time",
-    "the certificates of {} services were not renewed in time",
-];
+const EXPIRED: [&str; 2] = ["the certificate of {} has expired", "{} application certificates have expired"];
+const OVERDUE: [&str; 2] =
+    ["the certificate of {} was not renewed in time", "{} application certificates were not renewed in time"];
 const DUE_BY_HAND: [&str; 2] =
-    ["the certificate of {} is due for renewal by hand", "{} certificates are due for renewal by hand"];
+    ["the certificate of {} is due for manual renewal", "{} certificates are due for manual renewal"];
 const EXPIRED_BY_HAND: [&str; 2] = [
-    "a certificate of {} has expired, and needs renewal by hand",
-    "{} certificates need renewal by hand, and at least one has expired",
+    "a certificate of {} has expired, and needs manual renewal",
+    "{} certificates need manual renewal, and at least one has expired",
 ];

@@ -48,7 +48,8 @@ impl Attempts<'_> {
             let (link, by) = of(reporter);
             let why = link.and_then(|link| link.failures.first()?.why.as_ref());
             let (when, message) = (failure.at.relative_to(self.now), why.map_or("", |why| &why.message));
-            let text = format!("the last attempt failed {when}, says {by}: {} {message}", failure.code);
+            let text =
+                format!("the last attempt failed {when}, reported by {by}: {} {message}", failure.code);
             let outcome = self.after(failure);
             let step = |verdict| Step::new("attempts", verdict, &text);
             let step = match outcome {
@@ -85,10 +86,13 @@ impl Attempts<'_> {
         let text = match used {
             _ if configured == Verdict::No => return (Outcome::Untested, None),
             Some((link, by)) if link.live > 0 && self.caller.is_up() && self.server.is_up() => {
-                format!("{} open, says {by}", count(link.live.into(), "connection"))
+                format!("{} open, reported by {by}", count(link.live.into(), "connection"))
             }
             Some((link, by)) => {
-                format!("the last connection was made {}, says {by}", at(link.last_at).relative_to(self.now))
+                format!(
+                    "the last connection was made {}, reported by {by}",
+                    at(link.last_at).relative_to(self.now)
+                )
             }
             None => {
                 "no attempt is reported, so the network between them and the service are untested".to_owned()

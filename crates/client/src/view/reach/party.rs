@@ -90,7 +90,7 @@ impl<'a> Party<'a> {
         let is_in_time = node.newest.as_ref().is_some_and(|cert| now.secs() <= cert.not_after);
         let lacks_revocations = match facts_of(&node) {
             Node { is_ahead: true, .. } => Some("ignores the revocations of these managers"),
-            _ if detail.is_behind => Some("has not confirmed the last change of trust"),
+            _ if detail.is_behind => Some("has not confirmed the latest trust update"),
             Node { contact: Contact::AsExpected, .. } => None,
             _ => Some("is connected to no manager, and may not know that"),
         };
@@ -142,7 +142,7 @@ impl<'a> Party<'a> {
             standing: Step { hint, ..Step::new("", verdict, format!("{id}: {text}")) },
             is_expired: false,
             is_withdrawn: verdict == Verdict::No && cert.is_some_and(|cert| now.secs() <= cert.not_after),
-            lacks_revocations: Some("does its own TLS, and may read no revocation list"),
+            lacks_revocations: Some("does its own TLS, and may read no CRL"),
             id,
         }
     }

@@ -122,8 +122,10 @@ impl Pair<'_> {
         let text = format!("listener `{name}` of {to} is at {address} over {transport}");
         let step = |verdict, more: &str| Step::new("listener", verdict, format!("{text}{more}"));
         let unless = match entry.map(|entry| entry.expects) {
-            Some(Expects::Name) => "it is translated on the way, or is that of another server with this name",
-            _ => "it is translated on the way",
+            Some(Expects::Name) => {
+                "the address is translated on the way, or belongs to another server with this name"
+            }
+            _ => "the address is translated on the way",
         };
         match entry {
             Some(entry) if !entry.speaks(listener) => step(
@@ -140,7 +142,7 @@ impl Pair<'_> {
                     .hint(format!("correct one of the addresses, unless {unless}"))
             }
             None if self.caller.is_workload && !["tcp", "postgres"].contains(transport) => {
-                step(Unknown, ", which the workload's program may not speak")
+                step(Unknown, ", which the workload's application may not speak")
                     .hint("plain TLS needs `transport: tcp`")
             }
             _ => step(Yes, ""),
@@ -163,8 +165,9 @@ impl Pair<'_> {
         }
         match (has.is_some_and(|has| has.plaintext), wants.plaintext) {
             (false, true) => {
-                let text =
-                    format!("listener `{name}` has `plaintext: true`, so a proxy on the way must end TLS");
+                let text = format!(
+                    "listener `{name}` has `plaintext: true`, so a proxy on the way must terminate TLS"
+                );
                 add(unless_proxied, text, "dial that proxy, or remove `plaintext`");
             }
             (true, false) => {

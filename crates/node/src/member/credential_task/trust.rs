@@ -20,7 +20,7 @@ impl CredentialTask {
             !trusted.follow_from(bundle.roots(), now) && bundle.trusted_roots().have_replaced(&trusted.roots);
         if may && is_older {
             tracing::warn!(
-                "the cluster was restored from a backup that is older than its root: trusting the former root again"
+                "the cluster was restored from a backup that is older than its root: trusting the previous root again"
             );
         }
         if !may {
@@ -105,7 +105,7 @@ impl CredentialTask {
             Ok(cuts) => cuts,
             Err(error) => {
                 let why = error.explain();
-                tracing::error!(code = %why.code, %why, "cannot put a change of trust in force");
+                tracing::error!(code = %why.code, %why, "cannot apply a trust update");
                 return;
             }
         };
@@ -114,7 +114,7 @@ impl CredentialTask {
         let epoch = bundle.epoch();
         self.save_trust().await;
         self.update_metrics();
-        tracing::info!(%epoch, cut = cuts.len(), "a change of trust is in force");
+        tracing::info!(%epoch, cut = cuts.len(), "a trust update is in force");
         self.enforced.send_modify(|enforced| {
             enforced.epoch = epoch;
             enforced.cut += cuts.len() as u64;
@@ -128,7 +128,7 @@ impl CredentialTask {
             return;
         };
         if bundle.distrusted().any(|issuer| issuer.key_hash.as_bytes()[..20] == *own) {
-            tracing::warn!("the issuer of this node's certificate is distrusted: renewing now");
+            tracing::warn!("the intermediate CA of this node's certificate is distrusted: renewing now");
             self.state.send_modify(|state| state.refused.make_next_certain());
             self.schedule.request();
         } else if current.identity().is_some_and(|own| bundle.trusted_roots().misses_company(own.chain())) {

@@ -128,9 +128,9 @@ impl CredentialTask {
             (Err(error), None) => {
                 let why = error.explain();
                 tracing::error!(code = %why.code, %why, hint = HINT,
-                    "a change of trust is in force, but cannot be stored; trying again");
+                    "a trust update is in force, but cannot be stored; trying again");
             }
-            (Ok(_), Some(_)) => tracing::info!("stored the trust in force"),
+            (Ok(_), Some(_)) => tracing::info!("stored the trust update"),
             _ => {}
         }
         (self.disk.trust_fault, self.disk.derived_fault) = match written {
@@ -148,13 +148,14 @@ impl CredentialTask {
         let trust = self.disk.trust_fault.as_ref().map(|error| {
             explain(
                 error,
-                "a change of trust is in force, but not stored: a restart without a manager would lose it",
+                "a trust update is in force, but not stored: a restart without a manager would lose it",
             )
         });
-        let derived =
-            self.disk.derived_fault.as_ref().map(|error| {
-                explain(error, "the files that other programs read lack the renewed certificate")
-            });
+        let derived = self
+            .disk
+            .derived_fault
+            .as_ref()
+            .map(|error| explain(error, "the files that applications read lack the renewed certificate"));
         self.state.send_modify(|state| {
             state.unsaved_trust = trust;
             state.unsaved_certificate = self.disk.warning().or(derived);
@@ -176,7 +177,7 @@ impl CredentialTask {
         self.save_unsaved().await;
         if let Some(why) = self.disk.trust_fault.as_ref().map(Explain::explain) {
             tracing::error!(code = %why.code, %why, hint = "free or repair the disk, and start this node while a manager runs",
-                "stopping with a change of trust that is not stored");
+                "stopping with a trust update that is not stored");
         }
     }
 

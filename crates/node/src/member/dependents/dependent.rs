@@ -84,7 +84,7 @@ impl Certified {
         let unusable = |why: &str| {
             Diagnostic::new(error_code::BAD_MESSAGE, format!("the certificate chain is unusable: {why}"))
         };
-        let [leaf, issuer, ..] = &chain[..] else { return Err(unusable("it lacks the issuer")) };
+        let [leaf, issuer, ..] = &chain[..] else { return Err(unusable("it lacks the intermediate CA")) };
         let leaf = Certificate::from_der(leaf).map_err(|error| error.explain())?;
         let issuer = Certificate::from_der(issuer).map_err(|error| error.explain())?;
         if leaf.public_key != *key.public_key() {
@@ -174,7 +174,7 @@ impl Dependent {
                 let cert = Some((certified.id, certified.leaf.not_after));
                 self.reporter.update(|state| (state.cert, state.refusal) = (cert, None));
                 tracing::info!(name, serial = %certified.id.serial, not_after = %certified.leaf.not_after,
-                    "got a certificate for another program");
+                    "got a certificate for an application");
             }
             Err(why) => {
                 self.failures += 1;
@@ -185,7 +185,7 @@ impl Dependent {
                     self.reporter.update(|state| {
                         if state.refusal.replace(why.clone()).is_none_or(|last| last.code != why.code) {
                             tracing::warn!(name, code = %why.code, %why, hint = why.hint,
-                                "cannot get a certificate for another program; trying again");
+                                "cannot get a certificate for an application; trying again");
                         }
                     });
                 }

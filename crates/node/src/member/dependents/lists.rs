@@ -135,7 +135,7 @@ async fn run(
                 // A long poll also fails when its manager stops or this node is revoked. The next call shows the
                 // cause.
                 if failures > 1 || !is_passing(&why) {
-                    tracing::warn!(code = %why.code, %why, "other programs lack the newest revocation lists");
+                    tracing::warn!(code = %why.code, %why, "applications lack the newest CRLs");
                     lists.send_modify(|lists| lists.failure = Some(why));
                 }
                 // The next call answers at once, and so ends the failure.
@@ -228,7 +228,7 @@ fn without_loss(newest: Newest, held: &[&Crl], bundle: &Bundle, now: UnixTime) -
 
 /// Explains that no list is right: the kept one lacks `missing` revocations.
 fn conflict(missing: usize) -> Diagnostic {
-    let message = "the restored managers' list lacks earlier revocations, so programs keep their list, which lacks the newest";
+    let message = "the restored managers' CRL lacks earlier revocations, so applications keep their current CRL, which lacks the newest revocations";
     Diagnostic::new(error_code::UNRECORDED_REVOCATIONS, message)
         .fact("not delivered", missing)
         .hint("an admin runs: certus approve --restored")
@@ -267,12 +267,13 @@ async fn next(
             break answer;
         }
         if generation() == followed {
-            let message = "the managers were restored, and this node has not yet returned what it knows";
+            let message =
+                "the managers were restored, and this node has not yet sent them its revocation journal";
             return Err(Diagnostic::new(error_code::UNAVAILABLE, message));
         }
     };
     if answer.lists.is_empty() || answer.incomplete.iter().any(|ca| ca.manager.is_empty() && ca.missing) {
-        let message = "the cluster's root has not signed a revocation list yet";
+        let message = "the cluster's root has not signed a CRL yet";
         return Err(Diagnostic::new(error_code::UNAVAILABLE, message)
             .hint("if the root's key is offline: certus cluster root bring-online FILE"));
     }
@@ -309,10 +310,10 @@ async fn give_back(api: &Api, lost: &[&Crl]) -> Result<(), Diagnostic> {
         let returned =
             api.cluster_within(UPLOAD_WITHIN, async |mut c| c.return_revocation_lists(parts).await);
         match returned.await.map_err(|error| error.explain()) {
-            Ok(_) => tracing::info!(ca = %list.issuer, "returned a list that the restore had lost"),
+            Ok(_) => tracing::info!(ca = %list.issuer, "sent the managers a CRL that the restore had lost"),
             Err(why) if is_passing(&why) => return Err(why),
             Err(why) => {
-                tracing::warn!(ca = %list.issuer, code = %why.code, %why, "the managers refuse a list that the restore has lost")
+                tracing::warn!(ca = %list.issuer, code = %why.code, %why, "the managers refuse a CRL that the restore has lost")
             }
         }
     }

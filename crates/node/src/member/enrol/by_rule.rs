@@ -83,7 +83,7 @@ fn failed(error: JoinError) -> EnrolError {
     let error = EnrolError::from(error);
     match error.explain() {
         why if why.code == error_code::WRONG_PIN => EnrolError::ByRule(why.hint(
-            "the pin is of another cluster, or of a root that is gone. `certus cluster status` prints the current URL",
+            "the root fingerprint belongs to another cluster, or to a root that is no longer trusted. `certus cluster status` prints the current URL",
         )),
         _ => error,
     }
@@ -91,14 +91,17 @@ fn failed(error: JoinError) -> EnrolError {
 
 /// Returns the error for a join without a pin. `command` is what stands before the URL.
 pub fn no_pin(command: &str) -> Diagnostic {
-    Diagnostic::new(error_code::USAGE, "the pin of the cluster is missing: it verifies the managers")
-        .hint(format!("{command} certus://HOST:PORT#PIN, as `certus cluster status` prints it"))
+    Diagnostic::new(
+        error_code::USAGE,
+        "the cluster's root fingerprint is missing; it is needed to verify the managers",
+    )
+    .hint(format!("{command} certus://HOST:PORT#PIN, as `certus cluster status` prints it"))
 }
 
 fn needs_source() -> Diagnostic {
     Diagnostic::new(
         error_code::USAGE,
-        "a rule has admitted this worker, and it renews only with a token of its issuer",
+        "this worker joined through a join rule, so it renews only with a JWT from that identity provider",
     )
 }
 
@@ -163,7 +166,7 @@ pub(super) async fn join(
         if !is_pod && matches!(dir.token_source(), Ok(None)) {
             tracing::warn!(
                 hint = "to join by a rule, start it with an empty data directory",
-                "this worker has joined without --oidc, and keeps its id and its terms"
+                "this worker joined without --oidc, and keeps its id and its token settings"
             );
         }
         return Ok(id);
@@ -203,7 +206,7 @@ fn for_pod(error: EnrolError) -> EnrolError {
             "keep --data-dir in a volume, such as an emptyDir. This pod can join again when Kubernetes has replaced its token"
         }
         error_code::WRONG_PIN => {
-            "update the ConfigMap with the pin, or let the managers keep it; in the chart: publishRoots=true"
+            "update the ConfigMap with the root fingerprint, or let the managers keep it; in the chart: publishRoots=true"
         }
         _ => return error,
     };

@@ -45,9 +45,9 @@ impl Trust {
         let Some(lists) = self.lists.as_ref().map_err(Clone::clone)? else { return Ok(Vec::new()) };
         match adopted.iter().find(|root| !lists.crls.iter().any(|crl| crl.names(root))) {
             None => Ok(adopted),
-            Some(root) => Err(Diagnostic::new(error_code::DELIVERY, "the cluster lacks a revocation list of the adopted root, or of a CA below it")
+            Some(root) => Err(Diagnostic::new(error_code::DELIVERY, "the cluster lacks a CRL of the imported root, or of a CA below it")
                 .fact("CA", &root.subject)
-                .hint("publish it with `certus cluster crl --add FILE`; `certus cluster status` names the CA. If that CA has no lists, add `crl: false`")),
+                .hint("publish it with `certus cluster crl --add FILE`; `certus cluster status` names the CA. If that CA has no CRLs, add `crl: false`")),
         }
     }
 }

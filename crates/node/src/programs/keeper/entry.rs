@@ -166,9 +166,9 @@ impl Progress {
         match (state, &why) {
             _ if state == self.state => {}
             (State::Waiting, Some(why)) => {
-                tracing::warn!(name, %why, "another program has its first files, but does not seem to run")
+                tracing::warn!(name, %why, "an application has its first files, but does not seem to run")
             }
-            (State::Current, _) => tracing::info!(name, "another program has its current files"),
+            (State::Current, _) => tracing::info!(name, "an application has its current files"),
             _ => {}
         }
         self.state = state;
@@ -184,7 +184,7 @@ impl Progress {
         let fault = grave.or(no_lists.filter(|_| self.has_lists));
         if fault != self.logged.as_ref() {
             if let Some(why) = fault {
-                tracing::warn!(name = self.name, code = %why.code, %why, hint = why.hint, "another program lacks its current files, or does not use them");
+                tracing::warn!(name = self.name, code = %why.code, %why, hint = why.hint, "an application lacks its current files, or does not use them");
             }
             self.logged = fault.cloned();
         }

@@ -64,7 +64,7 @@ pub(super) fn list_warnings(credentials: &Credentials, failure: Option<Diagnosti
     let Some(lists) = snapshot.bundle().lists() else { return Vec::new() };
     let mut warnings = KnownCertificates::of_snapshot(&snapshot).warnings(lists, credentials.now());
     warnings.extend(failure.map(|why| {
-        let message = format!("the last good revocation lists stay in force: {}", why.message);
+        let message = format!("the last good CRLs stay in force: {}", why.message);
         Diagnostic { message, ..why }
     }));
     // The code marks them as warnings that do not affect readiness.

@@ -173,7 +173,7 @@ impl Inbound {
         // In a session, the caller may be an agent that `allow` names.
         let may_be_named = is_e2e || admission.peer().is_some() || admission.is_plaintext();
         if token.is_none() && !may_be_named && self.tokens.check().is_some() {
-            let why = Diagnostic::new(error_code::BEARER_REJECTED, "the client showed no bearer token");
+            let why = Diagnostic::new(error_code::BEARER_REJECTED, "the client sent no bearer token");
             let why = why.hint("Authorization: Bearer TOKEN; for a certus peer, `bearer_file: FILE`");
             return Err(Refusal { why, peer: admission.peer_name() });
         }

@@ -148,7 +148,7 @@ impl ConnectionSlot {
             error_code::TOO_MANY_CONNECTIONS,
             "closed in favour of a new connection: the client had not authenticated yet",
         )
-        .hint("raise `limits.connections` if the client was honest")
+        .hint("raise `limits.connections` if the client was legitimate")
     }
 }
 

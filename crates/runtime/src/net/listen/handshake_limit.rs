@@ -130,5 +130,5 @@ fn cancelled() -> Diagnostic {
         "the handshake was cancelled in favour of a waiting client",
     )
     .compared(expected, "none yet")
-    .hint("raise `limits.handshakes` if the client was honest")
+    .hint("raise `limits.handshakes` if the client was legitimate")
 }

@@ -29,7 +29,7 @@ fn forbidden_v4(address: Ipv4Addr) -> Option<&'static str> {
     } else if METADATA_V4.contains(&address) {
         Some("a metadata service")
     } else if address.is_multicast() || address.is_broadcast() {
-        Some("no address of one machine")
+        Some("not a unicast address")
     } else {
         None
     }
@@ -43,7 +43,7 @@ fn forbidden_v6(address: Ipv6Addr) -> Option<&'static str> {
     } else if METADATA_V6.contains(&address) {
         Some("a metadata service")
     } else if address.is_multicast() {
-        Some("no address of one machine")
+        Some("not a unicast address")
     } else {
         None
     }

@@ -51,7 +51,7 @@ pub(super) async fn check(
         let is_expected = body.is_ok_and(|body| body.trim_ascii_end() == key_authorization.as_bytes());
         return match is_expected {
             true => Ok(()),
-            false => Err(incorrect(&url, "answers with something else than the key authorization")),
+            false => Err(incorrect(&url, "answers with something other than the key authorization")),
         };
     }
     Err(incorrect(&url, &format!("redirects more than {REDIRECTS_MAX} times")))
@@ -88,7 +88,7 @@ impl ChallengeUrl {
         let secure = match (uri.scheme_str(), uri.port_u16()) {
             (Some("http"), None | Some(HTTP_PORT)) => false,
             (Some("https"), None | Some(HTTPS_PORT)) => true,
-            _ => return Err("redirects to something else than HTTP at port 80 or HTTPS at port 443"),
+            _ => return Err("redirects to something other than HTTP at port 80 or HTTPS at port 443"),
         };
         let host = uri.host().unwrap_or_default();
         let host =

@@ -53,10 +53,9 @@ pub(super) fn decide(
                 if record.is_none() || (is_operator && !is_on_record(view, &peer.peer)?) {
                     let refusal = unknown_node(&identity, &peer.peer, certus_ca::epoch(view)?.generation > 0);
                     unknown = Some(match certus_ca::block(view, &BlockTarget::Id(identity.clone()))? {
-                        Some(block) => refusal.hint(format!(
-                            "it is blocked ({}), and stays out: certus block list",
-                            block.reason
-                        )),
+                        Some(block) => {
+                            refusal.hint(format!("it is blocked ({}): certus block list", block.reason))
+                        }
                         None => refusal,
                     });
                 }
@@ -139,8 +138,9 @@ fn unknown_node(identity: &SpiffeId, peer: &Peer, is_restored: bool) -> Diagnost
     );
     let hint = match (role, is_restored) {
         (Role::Client, true) => format!(
-            "an admin runs: certus approve --restored {id} --grant GRANT --key {:.8}; or certus cluster operators create --id \
-             {id}, on a manager's machine. A person by a rule runs certus login again",
+            "an admin runs: certus approve --restored {id} --grant GRANT --key {:.8}; or certus cluster \
+             operators create --id {id}, on a manager's machine. A person who logs in through a join rule \
+             runs: certus login",
             peer.key_hash.to_string()
         ),
         (Role::Client, false) => certus_client::readmission::readmission_hint(identity),
@@ -151,14 +151,15 @@ fn unknown_node(identity: &SpiffeId, peer: &Peer, is_restored: bool) -> Diagnost
         error_code::UNKNOWN_NODE,
         format!("the cluster does not know this certificate of {identity}"),
     )
-    .compared("a certificate on record", "one that was issued after the restored backup was made")
+    .compared("a certificate in the database", "one that was issued after the restored backup was made")
     .hint(hint)
 }
 
 /// Returns the refusal for a forged certificate: it was never recorded, and its issuer is distrusted or is
 /// about to be.
 pub(in crate::api) fn forged(identity: &SpiffeId, peer: &Peer) -> Diagnostic {
-    let message = "the certificate's issuer is distrusted, and the certificate is not on record";
+    let message =
+        "the certificate's intermediate CA is distrusted, and the certificate is not in the database";
     Diagnostic::new(error_code::ISSUER_NOT_ACTIVE, message)
         .fact("identity", identity)
         .fact("issuer", peer.cert.issuer.short())
@@ -169,7 +170,7 @@ pub(in crate::api) fn forged(identity: &SpiffeId, peer: &Peer) -> Diagnostic {
 /// manager could record a certificate for any manager while it was a member; a genuine manager renews with
 /// its own issuer.
 fn foreign_issuer(identity: &SpiffeId, peer: &Peer) -> Diagnostic {
-    let message = "the certificate's issuer is distrusted and cannot authenticate a manager";
+    let message = "the certificate's intermediate CA is distrusted and cannot authenticate a manager";
     Diagnostic::new(error_code::ISSUER_NOT_ACTIVE, message)
         .fact("identity", identity)
         .fact("issuer", peer.cert.issuer.short())

@@ -134,7 +134,8 @@ impl Access {
 
     fn withdrawn(&self, source: &str) -> Diagnostic {
         let Access { node, grant, .. } = self;
-        let message = format!("{node} was revoked or has lost the grant {grant}, according to {source}");
+        let message =
+            format!("{node} was revoked or has lost the permission level {grant}, according to {source}");
         Diagnostic::new(error_code::PERMISSION_DENIED, message)
             .hint("ask an admin, who sees why in: certus cluster audit")
     }

@@ -21,7 +21,7 @@ async fn receive(mut parts: Incoming<v1::RevocationListPart>) -> Result<Vec<Crl>
     while let Some(part) = parts.message().await? {
         bytes += part.der.len();
         if bytes > LISTS_BYTES_MAX {
-            let message = format!("the lists have more than {} MiB", LISTS_BYTES_MAX >> 20);
+            let message = format!("the CRLs are larger than {} MiB", LISTS_BYTES_MAX >> 20);
             let why = Diagnostic::new(error_code::BAD_MESSAGE, message);
             return Err(refuse(&why.hint("let the CA leave out the certificates that have expired")));
         }
@@ -44,7 +44,7 @@ impl Cluster {
         if supply == Supply::Returned
             && (by.role == Role::Client || known.returnable().map_err(|error| refuse(&error))?.is_empty())
         {
-            let message = "only workers return lists, and only those of adopted CAs after a restore";
+            let message = "only workers send CRLs, and only those of imported CAs after a restore";
             return Err(refuse(&Diagnostic::new(error_code::LIST_MISSING, message)));
         }
         let _upload = known.begin_upload(&by).map_err(|why| refuse(&why))?;
@@ -53,10 +53,10 @@ impl Cluster {
         if accepted.is_empty() {
             let why = Diagnostic::new(
                 error_code::LIST_MISSING,
-                "no list is of a trusted, adopted CA whose key the cluster lacks",
+                "none of the CRLs is from a trusted imported CA whose key the cluster lacks",
             );
             return Err(refuse(
-                &why.hint("with the key, the cluster signs the list itself: certus cert revoke NAME. After the trust has ended, the last list is final"),
+                &why.hint("if the cluster has the CA's key, it signs the CRL itself: certus cert revoke NAME. The last CRL of a distrusted CA cannot be replaced"),
             ));
         }
         let mut reply = v1::AddRevocationListsReply::default();
@@ -85,17 +85,17 @@ impl Cluster {
                     .into_iter()
                     .try_for_each(|done| done.map(drop))
                     .map_err(|status| {
-                        crate::api::after(&status, "some of the list's revocations may be on record")
+                        crate::api::after(&status, "some of the CRL's revocations may have been recorded")
                     })?;
             }
-            info!(ca = %list.long.issuer, revoked = commands.len(), %by, "the list of an adopted CA was replaced");
+            info!(ca = %list.long.issuer, revoked = commands.len(), %by, "the CRL of an imported CA was replaced");
             reply.revoked += commands.len() as u64;
             reply.cas.push(list.long.issuer.to_string());
             known.store.store_list(list).map_err(|error| {
-                let why = certus_pki::Diagnostic::new(error_code::FILE, "this manager cannot store the list")
+                let why = certus_pki::Diagnostic::new(error_code::FILE, "this manager cannot store the CRL")
                     .fact("because", error);
                 refuse(&why.after(
-                    "the list's revocations are on record",
+                    "the CRL's revocations were recorded",
                     "free or repair its disk, and repeat the command",
                 ))
             })?;

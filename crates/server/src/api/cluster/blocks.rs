@@ -37,7 +37,7 @@ impl Cluster {
         if !is_address && !block.claims.is_empty() {
             let why = Diagnostic::new(error_code::USAGE, "--as is only for an address, NAME@DOMAIN");
             return Err(refuse(
-                &why.hint("block her id, without --as; `certus cluster operators` lists the ids"),
+                &why.hint("block the person's id, without --as; `certus cluster operators` lists the ids"),
             ));
         }
         let reason = certus_wire::reason(block.reason).map_err(|error| refuse(&error))?;
@@ -88,9 +88,9 @@ impl Cluster {
             Ok(id) if known.is_empty() => Diagnostic::new(error_code::UNKNOWN_NODE, format!("no node was ever called `{id}`"))
                 .hint(format!("name its role too: {}/{id} or {}/{id}", Role::Worker, Role::Client)),
             Ok(id) => Diagnostic::new(error_code::UNKNOWN_NODE, format!("`{id}` is the id of several nodes")).hint("use ROLE/ID"),
-            Err(_) => Diagnostic::new(error_code::BAD_NAME, "this is no id and no e-mail address")
+            Err(_) => Diagnostic::new(error_code::BAD_NAME, "this is neither an id nor an e-mail address")
                 .compared("ID, worker/ID, client/ID, manager/ID or NAME@DOMAIN", shown)
-                .hint("a workload ends with `certus workload forbid`, an ACME client with `certus cert revoke --account`"),
+                .hint("for a workload, use `certus workload forbid`; for an ACME client, `certus cert revoke --account`"),
         };
         Err(refuse(&why))
     }
@@ -100,7 +100,7 @@ fn claim_named(name: &str) -> Result<AddressClaims, Status> {
     let found =
         AddressClaims::NAMED.into_iter().chain([("all", AddressClaims::ALL)]).find(|(own, _)| *own == name);
     found.map(|(_, claims)| claims).ok_or_else(|| {
-        let why = Diagnostic::new(error_code::USAGE, "blocks read no address from this claim");
+        let why = Diagnostic::new(error_code::USAGE, "blocks do not read addresses from this claim");
         refuse(&why.compared(AddressClaims::ALL.names().join(", "), shorten(name, 80)))
     })
 }
@@ -112,21 +112,21 @@ fn question_about_claims(view: &dyn View, address: &str) -> Result<Option<Diagno
     }
     let Some(rule) = certus_ca::rule_without_complete_logins(view, address)? else { return Ok(None) };
     let seen = certus_ca::claims_with_address(view, address)?.names().join(", ");
-    let why = Diagnostic::new(error_code::OUT_OF_BOUNDS, "nothing was blocked: which claims have this address at the provider?")
-        .fact("because", format!("no login by the rule {rule} has proven that it withholds none, so a block in all claims may refuse all its people"))
+    let why = Diagnostic::new(error_code::OUT_OF_BOUNDS, "nothing was blocked: it is not known which claims contain this address at the identity provider")
+        .fact("because", format!("no login through the rule {rule} has proven that it shows all claims, so a block in all claims may refuse everybody who uses that rule"))
         .fact("claims", AddressClaims::ALL.names().join(", "))
-        .fact("seen in", if seen.is_empty() { "no login".to_owned() } else { format!("{seen}; she may have withheld others") });
+        .fact("seen in", if seen.is_empty() { "no login".to_owned() } else { format!("{seen}; the person may have withheld other claims") });
     let sources = certus_ca::name_sources(view)?;
     let missed = certus_ca::admission_rule(view, &rule)?
         .and_then(|record| sources.missed_by(&record.rule).next().cloned());
     let why = missed.into_iter().fold(why, |why, source| {
         why.fact(
             "user names",
-            format!("{source}. Let the rule get them too, or if it lacks none, give it --all-user-names"),
+            format!("{source}. Make the rule request them too. If it already gets every user name, give it --all-user-names"),
         )
     });
     Ok(Some(why.hint(format!(
-        "name each, and every login then needs those: certus block add {address} --as CLAIM[,CLAIM]. In doubt: --as all"
+        "name each such claim; every login must then show them: certus block add {address} --as CLAIM[,CLAIM]. If in doubt: --as all"
     ))))
 }
 

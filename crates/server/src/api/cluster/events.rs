@@ -89,7 +89,7 @@ impl Cluster {
             Grant::Admin => Ok(()),
             has => Err(refuse(
                 &Diagnostic::new(error_code::PERMISSION_DENIED, format!("{by} may not do this"))
-                    .compared("grant admin", format!("grant {has}"))
+                    .compared("permission level admin", format!("permission level {has}"))
                     .hint(format!("ask an admin for it: certus cluster operators grant {} admin. If no admin is left: certus cluster operators create, on a manager's machine", by.id)),
             )),
         }
@@ -115,7 +115,7 @@ impl Cluster {
                 _ => return Err(unexpected_reply()),
             };
         }
-        info!(revoked = effects.revoked.len(), %by, revision, "an event concerns several holders");
+        info!(revoked = effects.revoked.len(), %by, revision, "an event concerns several certificate owners");
         Ok(self.event_reply(revision, effects).await)
     }
 
@@ -142,15 +142,15 @@ impl Cluster {
             outcome: "list_behind".to_owned(),
             count: away.len() as u64,
             names: away.iter().filter_map(|manager| manager.rsplit('/').next()).map(str::to_owned).collect(),
-            text: "other programs: those that read only lists, such as nginx, accept the revoked certificates of these managers until they or their PKCS#11 tokens are back"
+            text: "Applications that check only CRLs, such as nginx, accept the revoked certificates that these managers signed until the managers or their PKCS#11 tokens are back"
                 .to_owned(),
             remedy: None,
         });
         let held = (!effects.revoked.is_empty() && restored::holds_lists_back(&self.context)).then(|| v1::Effect {
             subject: "verifier".to_owned(),
             outcome: "list_held".to_owned(),
-            text: "other programs: the lists lack withdrawals from before the restore, so a worker that knows those delivers no new one".to_owned(),
-            remedy: Some("put those on record: certus approve --restored".to_owned()),
+            text: "Applications get no new CRL from a worker that knows revocations from before the restore, because the managers' CRLs lack those".to_owned(),
+            remedy: Some("record those revocations: certus approve --restored".to_owned()),
             ..v1::Effect::default()
         });
         to_wire(effects).into_iter().chain(behind).chain(held).collect()

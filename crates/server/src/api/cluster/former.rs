@@ -17,7 +17,7 @@ impl Cluster {
         own: CertId,
     ) -> Result<v1::RevokeReply, Status> {
         if operator.role != Role::Client {
-            let why = Diagnostic::new(error_code::USAGE, format!("{operator} is no operator"));
+            let why = Diagnostic::new(error_code::USAGE, format!("{operator} is not an operator"));
             return Err(refuse(&why.hint("certus cert revoke SERIAL")));
         }
         let state = &self.context.state;
@@ -43,7 +43,7 @@ impl Cluster {
             reply.certs.push(cert_id_to_wire(former.cert));
         }
         self.context.metrics.revoked(reply.certs.len());
-        info!(%operator, certificates = reply.certs.len(), "revoked the former certificates");
+        info!(%operator, certificates = reply.certs.len(), "revoked the previous certificates");
         Ok(reply)
     }
 }

@@ -98,14 +98,14 @@ fn cannot_end(name: &str, step: Option<&v1::Step>, skip: bool, all: &v1::Checkli
     let name = certus_pki::escape::shorten(name, 80);
     let Some(step) = step else {
         let open = Vec::from_iter(all.steps.iter().map(|step| &step.name[..]));
-        return Diagnostic::new(error_code::STEPS_LEFT, format!("no step `{name}` is left to do"))
+        return Diagnostic::new(error_code::STEPS_LEFT, format!("the checklist has no open task `{name}`"))
             .fact("left", if open.is_empty() { "none".to_owned() } else { open.join(", ") })
             .hint("certus cluster status");
     };
     let skipping = if skip || step.cause.is_empty() { "" } else { ". To leave it undone, add --skip" };
     Diagnostic::new(
         error_code::STEPS_LEFT,
-        format!("the step `{name}` is not done, and ends by itself when it is"),
+        format!("the task `{name}` is not done yet; it leaves the checklist by itself when it is"),
     )
     .hint(format!("{}{skipping}", step.commands.join(", then ")))
 }

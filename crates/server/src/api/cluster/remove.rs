@@ -77,7 +77,7 @@ impl Cluster {
         let (message, hint) = if record.map_err(|error| refuse(&error))?.is_some() {
             let hint = "without --unrecorded, the command removes that manager. If a lost one had the same id, report it \
                         under an unused id, such as `lost`";
-            (format!("a manager {} is on record", node.id), hint)
+            (format!("a manager {} is in the database", node.id), hint)
         } else if !self.was_restored()? {
             (
                 "no restore or recovery has lost a manager".to_owned(),
@@ -190,9 +190,9 @@ fn never_listed(node: &SpiffeId, certs: &[CertId]) -> Option<v1::Effect> {
         outcome: "never_listed".to_owned(),
         count: certs.len() as u64,
         names: certs.iter().take(certus_ca::limits::PAGE_MAX).map(|cert| cert.serial.to_string()).collect(),
-        text: "other programs: accept these revoked certificates until they expire, unless they ask by OCSP: the manager was away and has not listed them".to_owned(),
+        text: "Applications accept these revoked certificates until they expire, unless they use OCSP: the manager was unreachable and has not added them to its CRL".to_owned(),
         remedy: Some(format!(
-            "start the manager before you remove it; or, also afterwards, end the trust in all that it signed: certus manager remove {} --compromised",
+            "start the manager before you remove it. Or distrust everything that it signed, which also works afterwards: certus manager remove {} --compromised",
             node.id
         )),
     })
@@ -200,9 +200,9 @@ fn never_listed(node: &SpiffeId, certs: &[CertId]) -> Option<v1::Effect> {
 
 fn exposed_root(is_in_token: bool) -> v1::Effect {
     let (text, options) = match is_in_token {
-        false => ("root: every manager can decrypt its key", ""),
+        false => ("The root is exposed: every manager can decrypt its key", ""),
         true => (
-            "root: every manager can have its token sign. Its list names the distrusted issuers only once a remaining manager has that token",
+            "The root is exposed: every manager can sign with its PKCS#11 token. The root's CRL lists the distrusted intermediate CAs only once a remaining manager has that token",
             " --new-root-key URI --data-dir DIR",
         ),
     };
@@ -221,9 +221,9 @@ fn exposed_webhook() -> v1::Effect {
     v1::Effect {
         subject: "webhook".to_owned(),
         outcome: "exposed".to_owned(),
-        text: "webhook: every manager can decrypt its URL and its secret".to_owned(),
+        text: "The webhook is exposed: every manager can decrypt its URL and its secret".to_owned(),
         remedy: Some(
-            "treat the webhook's URL and secret as stolen: replace both at the receiver, then run certus cluster set --notify-file FILE"
+            "treat the webhook's URL and secret as compromised: replace both at the receiver, then run certus cluster set --notify-file FILE"
                 .to_owned(),
         ),
         ..v1::Effect::default()
@@ -236,9 +236,9 @@ fn admitted(names: Vec<String>) -> v1::Effect {
         outcome: "listed".to_owned(),
         count: names.len() as u64,
         names,
-        text: "Kubernetes service accounts: their pods still join".to_owned(),
+        text: "Pods of these Kubernetes service accounts can still join".to_owned(),
         remedy: Some(
-            "if the intruder can start such pods, restart the managers without that --service-account"
+            "if the attacker can start such pods, restart the managers without that --service-account"
                 .to_owned(),
         ),
     }

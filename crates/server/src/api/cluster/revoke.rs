@@ -276,12 +276,12 @@ impl Cluster {
         if root.as_ref() == Some(first) {
             let why = Diagnostic::new(
                 error_code::UNKNOWN_CERTIFICATE,
-                "this is the adopted root, which no list can revoke",
+                "this is the imported root, which no CRL can revoke",
             );
-            return Err(refuse(&why.hint("certus cluster root distrust-adopted ends the trust in it")));
+            return Err(refuse(&why.hint("to distrust it: certus cluster root distrust-adopted")));
         }
         if root.as_ref().is_some_and(|root| known_signer.is_some() || is_below(root)) {
-            let message = "the adopted CA has signed this certificate, but the cluster has no record of it";
+            let message = "the imported CA has signed this certificate, but the cluster has no record of it";
             let hint = format!(
                 "refuse it with `not: key:{}` in `allow`, or run certus cluster root distrust-adopted",
                 first.key_hash()
@@ -297,8 +297,8 @@ impl Cluster {
         if node.grant <= has {
             return Ok(());
         }
-        let message = format!("{} may do more than {by}", node.identity);
-        let compared = (format!("grant {}", node.grant), format!("grant {has}"));
+        let message = format!("{} has a higher permission level than {by}", node.identity);
+        let compared = (format!("permission level {}", node.grant), format!("permission level {has}"));
         Err(refuse(&Diagnostic::new(error_code::PERMISSION_DENIED, message).compared(compared.0, compared.1)))
     }
 

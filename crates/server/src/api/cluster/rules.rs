@@ -39,7 +39,7 @@ impl Cluster {
             && rule.keys.is_none()
             && let Some(why) = context.admission.issuer(&rule).fault().await
         {
-            let message = format!("the keys of the issuer cannot be read: {}", why.message);
+            let message = format!("the identity provider's keys cannot be read: {}", why.message);
             let why = Diagnostic { code: error_code::CONFIGURATION, message, ..why };
             return Err(refuse(&why.hint("--issuer must be exactly the claim `iss`. --issuer-roots names the roots of a private server, and --keys a fixed JWK set")));
         }
@@ -53,7 +53,7 @@ impl Cluster {
             };
         self.use_safe_defaults(std::slice::from_ref(&command), false).await?;
         self.propose(&command).await?;
-        info!(rule = %name, %by, "an admission rule was set");
+        info!(rule = %name, %by, "a join rule was set");
         Ok(self.rules().await?.into_iter().find(|rule| rule.name == name.as_str()).unwrap_or_default())
     }
 
@@ -67,7 +67,7 @@ impl Cluster {
         if !rules.iter().any(|one| one.rule.issuer.as_str() == issuer && one.rule.role == create.role) {
             let why = Diagnostic::new(
                 error_code::UNKNOWN_RULE,
-                format!("no rule of this issuer admits a {}", create.role),
+                format!("no join rule for this identity provider has the role {}", create.role),
             );
             return Err(refuse(&why.hint(
                 "compare --issuer and --role with `certus admit list`; the issuer of pods is `kubernetes`",
@@ -140,7 +140,7 @@ impl Cluster {
             let issuer = admission.issuer(rules[0]);
             let why = Diagnostic::new(error_code::UNAVAILABLE, format!("manager {} cannot read the keys of {url}", self.context.identity.id))
                 .fact("rules", Vec::from_iter(rules.iter().map(|rule| rule.name.as_str())).join(", "))
-                .hint("check the issuer, and the manager's way to it. Until then only the keys that it has read since its start admit nodes");
+                .hint("check the identity provider, and that the manager can reach it. Until then the manager verifies JWTs only with the keys that it has read since its start");
             checks
                 .spawn(async move { Some(explanation_to_wire(&why.fact("because", issuer.fault().await?))) });
         }

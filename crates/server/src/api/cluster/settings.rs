@@ -107,12 +107,12 @@ impl Cluster {
             let known: Vec<String> = names.iter().map(ToString::to_string).collect();
             let why = certus_pki::Diagnostic::new(
                 certus_pki::error_code::USAGE,
-                format!("the token has no name {unknown}"),
+                format!("the token has no SAN {unknown}"),
             );
             let hint = match before.epoch.generation {
                 0 => "certus token list",
                 _ => {
-                    "certus token list. If a restore has lost the name, add it with --san and remove it again: its certificates are then revoked when their workers return"
+                    "certus token list. If a restore has lost the SAN, add it with --san and remove it again: its certificates are then revoked when their workers reconnect"
                 }
             };
             return Err(refuse(&why.compared(format!("one of: {}", known.join(", ")), unknown).hint(hint)));
@@ -122,10 +122,10 @@ impl Cluster {
         if !undecided.is_empty() {
             let why = Diagnostic::new(
                 error_code::USAGE,
-                "nothing was changed: a restore has taken names from this token that programs still use",
+                "nothing was changed: a restore removed SANs from this token that applications still use",
             );
             return Err(refuse(&why.fact("names", undecided.join(", ")).hint(
-                "repeat the command with --san NAME for each that stays, and --remove-san NAME for each to revoke",
+                "repeat the command with --san NAME for each SAN to keep, and --remove-san NAME for each to revoke",
             )));
         }
         let has_removal = !removed.is_empty();
@@ -145,7 +145,7 @@ impl Cluster {
             .effects
             .retain(|effect| effect.subject == Subject::Verifier || effect.outcome == Outcome::Unrecorded);
         self.propose(&command).await?;
-        info!(token = %id, %by, "the terms of a token were changed");
+        info!(token = %id, %by, "the settings of a token were changed");
         self.wait_for_issuers(&before, &issuers, false).await?;
         let token =
             state.read(|view| AnyToken::read(view, &id)?.map(|token| token_to_wire(view, token)).transpose());

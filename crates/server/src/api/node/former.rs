@@ -21,7 +21,7 @@ pub(super) fn end_in_background(context: Arc<ManagerContext>, worker: SpiffeId, 
         let attempts = async {
             for failures in 1..=ATTEMPTS_MAX {
                 let Err(failed) = end(&context, &worker, &cert).await else { return };
-                debug!(%worker, why = %failed.explain(), "the former certificates are not ended yet");
+                debug!(%worker, why = %failed.explain(), "the previous certificates are not revoked yet");
                 tokio::time::sleep(RETRY.pause(failures)).await;
             }
         };

@@ -143,7 +143,7 @@ async fn recover(
         let _one_at_a_time = context.recovering.lock().await;
         if read(context, |view| journal::lacks(view, &entry))? {
             let withdrawal = certus_pki::escape::line(&entry.withdrawal.to_string()).to_string();
-            warn!(%node, at = %entry.at, withdrawal, "a node has returned a withdrawal that the record had lost");
+            warn!(%node, at = %entry.at, withdrawal, "a node has reported a revocation or other change that the database had lost");
             let command = LifeCycleCommand::RecoverWithdrawal {
                 salt: new_salt().map_err(|error| error.explain())?,
                 entry: Box::new(entry),
@@ -221,8 +221,7 @@ impl Sent {
             let is_elsewhere = reached.generation != context.publisher.current().epoch().generation;
             match is_wanted(context, kept).await {
                 Ok(true) => {
-                    let message =
-                        "the managers were restored, and need this node's journal of withdrawals first";
+                    let message = "the managers were restored, and need this node's revocation journal first";
                     return Err(Diagnostic::new(error_code::UNRECORDED_REVOCATIONS, message));
                 }
                 Err(why) if is_elsewhere => return Err(why),

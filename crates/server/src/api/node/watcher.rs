@@ -138,7 +138,7 @@ impl Watcher<'_> {
             WatchError::Disconnected => DISCONNECTED,
             WatchError::Forged => self.end(
                 &forged(self.node, self.peer),
-                "its issuer is distrusted, and its certificate is not on record",
+                "its intermediate CA is distrusted, and its certificate is not in the database",
             ),
             WatchError::StateError(error) => self.end(&error.explain(), "the store could not be read"),
         })?;
@@ -251,7 +251,7 @@ impl Watcher<'_> {
     async fn send_journal(&self, certs: &[CertId]) -> Result<(), WatchError> {
         let next = || self.journal.lock().next(self.context, self.node, certs);
         let sending = match next()
-            .inspect_err(|why| warn!(node = %self.node, %why, "the journal of withdrawals was not sent"))
+            .inspect_err(|why| warn!(node = %self.node, %why, "the revocation journal was not sent"))
         {
             Ok(Some(update)) => self.send(Kind::Journal(update)),
             Ok(None) | Err(_) => return Ok(()),

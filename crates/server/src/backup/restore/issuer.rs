@@ -138,7 +138,7 @@ async fn abandon_lost_issuers(
 }
 
 fn without_token(why: Diagnostic) -> BackupError {
-    let elsewhere = "name another place for the issuers: --issuer-key URI, or --issuer-key file";
+    let elsewhere = "name another place for the intermediate CAs: --issuer-key URI, or --issuer-key file";
     let hint = match (why.code, &why.hint) {
         (error_code::HARDWARE_PIN, Some(hint)) => format!("{hint}. Or {elsewhere}"),
         (error_code::HARDWARE_KEY, Some(hint)) => hint.clone(),
@@ -160,12 +160,13 @@ fn without_root(error: NewIssuerError, lost: Option<Diagnostic>) -> BackupError 
     };
     let (needed, other_way) = match lost {
         Some(lost) => (
-            format!("the root's key, to replace the issuers: {}", lost.message),
-            "connect the issuers' token",
+            format!("the root's key, to replace the intermediate CAs: {}", lost.message),
+            "connect the PKCS#11 token of the intermediate CAs",
         ),
-        None => {
-            ("the root's key, to replace the issuers, which expire too soon".to_owned(), "use a newer backup")
-        }
+        None => (
+            "the root's key, to replace the intermediate CAs, which expire too soon".to_owned(),
+            "use a newer backup",
+        ),
     };
     let hint = match (why.code, &why.hint) {
         (error_code::HARDWARE_PIN, Some(hint)) => hint.clone(),

@@ -15,7 +15,7 @@ const FIRST_VALUE_CHARS_SHOWN: usize = 800;
 /// The claims that differ in each token of a subject, and tell an admin nothing.
 const UNTOLD: [&str; 9] = ["exp", "iat", "nbf", "jti", "nonce", "at_hash", "c_hash", "auth_time", "sid"];
 
-const INCOMPLETE: &str = "the managers have not got all your claims from the provider";
+const INCOMPLETE: &str = "the managers did not get all your claims from the identity provider";
 const ASK_AGAIN: &str = "log in again. If that fails too, an admin checks that the provider's token and UserInfo endpoints answer the managers, and that UserInfo is not signed";
 const LIMIT_BLOCKS: &str = "an admin limits each address in `certus block list` to the claims that have it, with `certus block add ADDRESS --as CLAIM`, or replaces it by a block of the person's id";
 
@@ -34,7 +34,7 @@ impl Judgement {
             (NoRule::NoMatch, None) => self.no_match(wish),
             (NoRule::OtherRole(role), _) => {
                 let command = if role == Role::Client { "login" } else { "worker start" };
-                Diagnostic::new(error_code::TOKEN_WRONG_ROLE, format!("this token admits a {role}")).hint(
+                Diagnostic::new(error_code::TOKEN_WRONG_ROLE, format!("this JWT is for a {role}")).hint(
                     format!(
                         "use `certus {command} --oidc`, or let an admin add a rule with the other --role"
                     ),
@@ -42,7 +42,7 @@ impl Judgement {
             }
             (NoRule::Suspended(since), _) => Refusal::from(RuleRefusal::Suspended { since }).explain(),
             (NoRule::Several(names), _) => {
-                Diagnostic::new(error_code::NO_RULE_ADMITS, "several rules admit this token")
+                Diagnostic::new(error_code::NO_RULE_ADMITS, "several join rules match this JWT")
                     .fact("rules", Vec::from_iter(names.iter().map(NodeId::as_str)).join(", "))
                     .hint("choose one with --rule NAME")
             }
@@ -65,7 +65,7 @@ impl Judgement {
 
     /// Refuses a person whom the blocks of addresses cannot be compared with. `missed` has a claim that she lacks.
     pub(crate) fn without_address(&self, withheld: AddressClaims, missed: Option<&NameSource>) -> Diagnostic {
-        let message = "this login lacks a claim that could have an address, and the cluster blocks people by their addresses";
+        let message = "the cluster blocks people by e-mail address, and this login lacks a claim that could contain one";
         let why =
             Diagnostic::new(error_code::NO_RULE_ADMITS, message).fact("missing", withheld.names().join(", "));
         if let Some(source) = missed.filter(|_| self.complete_for.is_some()) {
@@ -93,18 +93,18 @@ impl Judgement {
 
     fn no_match(&self, wish: &Wish<'_>) -> Diagnostic {
         let message = match (wish.rule, wish.id) {
-            (None, None) => "no rule admits this token".to_owned(),
-            (None, Some(id)) => format!("no rule admits this token as {id} any more"),
-            (Some(rule), _) => format!("no rule `{rule}` admits this token"),
+            (None, None) => "no join rule matches this JWT".to_owned(),
+            (None, Some(id)) => format!("no join rule matches this JWT as {id} any more"),
+            (Some(rule), _) => format!("no join rule `{rule}` matches this JWT"),
         };
         let why = Diagnostic::new(error_code::NO_RULE_ADMITS, message);
         let named = self.logins().filter(|one| wish.rule.is_none_or(|name| *name == one.candidate.rule.name));
         let closest = named.filter_map(|verdict| verdict.matched.as_ref().err()).min_by_key(|all| all.len());
         let why = match closest {
-            Some(_) if self.logins().any(|one| one.matched.is_ok()) => why.hint("another rule admits you: certus login --sso"),
+            Some(_) if self.logins().any(|one| one.matched.is_ok()) => why.hint("another join rule matches you: certus login --sso"),
             Some(differences) => self.for_person(why, differences),
-            None if wish.id.is_some() && wish.rule.is_none() && self.verdicts.iter().any(|one| one.matched.is_ok()) => why.hint("it admits another id: log in again, or start the worker with an empty data directory"),
-            None => why.hint("an operator compares these claims with `certus admit list`, or runs `certus admit test` with the token"),
+            None if wish.id.is_some() && wish.rule.is_none() && self.verdicts.iter().any(|one| one.matched.is_ok()) => why.hint("the matching rule gives another id: log in again, or start the worker with an empty data directory"),
+            None => why.hint("an operator compares these claims with `certus admit list`, or runs `certus admit test` with the JWT"),
         };
         let differs = |name: &str| closest.into_iter().flatten().any(|one| one.claim == name);
         let mut claims = self.claims.listed();
@@ -164,6 +164,6 @@ impl Judgement {
 }
 
 fn no_pods() -> Diagnostic {
-    Diagnostic::new(error_code::PERMISSION_DENIED, "this manager admits no Kubernetes service account")
+    Diagnostic::new(error_code::PERMISSION_DENIED, "this manager lets no Kubernetes service account join")
         .hint("start each manager with --service-account-keys, or add a rule for the issuer of this Kubernetes: certus admit add --help")
 }

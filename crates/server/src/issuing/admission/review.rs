@@ -132,7 +132,7 @@ impl Admission {
             }
             let fault = self.fault_with(&candidates).filter(|_| is_required);
             if let Some(why) = fault.as_ref().filter(|_| !was_logged) {
-                warn!(code = %why.code, %why, hint = why.hint, "a rule that requires TokenReview admits no pod");
+                warn!(code = %why.code, %why, hint = why.hint, "no pod can join through a rule that requires TokenReview");
             }
             was_logged = fault.is_some();
         }

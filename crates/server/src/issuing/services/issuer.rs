@@ -64,7 +64,7 @@ impl ServiceIssuance {
         let on_failure = |error: MaintenanceError, failures: u32| {
             // The failure lasts for as long as the root is offline.
             if failures.is_power_of_two() {
-                warn!(explanation = %error.explain(), failures, "the issuer for services could not be made");
+                warn!(explanation = %error.explain(), failures, "the intermediate CA for applications could not be made");
             }
             RETRY_AFTER
         };
@@ -127,7 +127,7 @@ impl ServiceIssuance {
                         return Ok(false);
                     }
                     self.keeper.store(&cluster, &next, state.now())?;
-                    info!(not_after = %next.issuer.certificate().not_after, "an issuer for services signs");
+                    info!(not_after = %next.issuer.certificate().not_after, "an intermediate CA for applications signs");
                     self.install(*next);
                 }
             }
@@ -256,7 +256,7 @@ impl ServiceIssuance {
         let issuing = self.sign_issuer(cluster, root, current).await?;
         self.keeper.store(cluster, &issuing, self.managers.state.now())?;
         self.keeper.record(&issuing.issuer).await.map_err(MaintenanceError::State)?;
-        info!(not_after = %issuing.issuer.certificate().not_after, "an issuer for services signs");
+        info!(not_after = %issuing.issuer.certificate().not_after, "an intermediate CA for applications signs");
         self.install(issuing);
         Ok(())
     }

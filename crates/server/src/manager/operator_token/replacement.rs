@@ -74,9 +74,11 @@ pub(super) async fn check(context: &ManagerContext, id: NodeId, body: &[u8]) -> 
                 .hint(format!("{keep}--home DIR keeps both; --force replaces it")))
         }
         (Some(Loss::OtherKey), _) => Err(refusal(format!("the operator {id} exists, and has another key"))
-            .hint("--id ID creates another operator; --force revokes that key, if it is lost or stolen")),
+            .hint(
+                "--id ID creates another operator; --force revokes that key, if it is lost or compromised",
+            )),
         (Some(Loss::Block), _) => Err(refusal(format!("the operator {id} is blocked"))
-            .hint("--id ID creates another operator; --force ends the block, and makes this id an admin")),
+            .hint("--id ID creates another operator; --force removes the block, and makes this id an admin")),
         _ => Ok(()),
     }
 }

@@ -77,7 +77,7 @@ async fn remove_own(removal: &Removal) -> Result<String, Diagnostic> {
         keys => format!("; it cannot destroy these keys, so delete them with the vendor's tool: {keys}"),
     };
     Ok(format!(
-        "{node} is no longer a manager; {renewals}; its backups become useless once its issuers have retired{kept}\n"
+        "{node} is no longer a manager; {renewals}; its backups become useless once its intermediate CAs have retired{kept}\n"
     ))
 }
 

@@ -173,7 +173,7 @@ impl Removal {
         state.wait_revision(revision, APPLIED_WITHIN).await;
         if compromised && let Err(failed) = self.distrust_former(node, by).await {
             // Issuers of an earlier membership. A repeated command distrusts them.
-            warn!(explanation = %failed.explain(), "former issuers of the removed manager are not distrusted yet");
+            warn!(explanation = %failed.explain(), "previous intermediate CAs of the removed manager are not distrusted yet");
         }
     }
 
@@ -318,7 +318,7 @@ impl Removal {
         };
         let silent: Vec<String> = silent.iter().map(name).collect();
         let message =
-            format!("without {} too few managers are left that answer: nothing was changed", name(&id));
+            format!("without {} the remaining managers have no quorum: nothing was changed", name(&id));
         let why = Diagnostic::new(error_code::QUORUM, message)
             .compared(format!("{} of the {voters} remaining voters", voters / 2 + 1), voters - silent.len())
             .fact("silent", silent.join(", "));
@@ -469,8 +469,8 @@ fn no_agreement_error(node: &SpiffeId, compromised: bool, why: String) -> StateE
     }
     let message = format!("the managers did not agree in time on the removal of {}", node.id);
     let why = Diagnostic::new(error_code::QUORUM, message).fact("because", why).hint(
-        "if it withholds its vote: stop it, and also the one manager that shall be left. On the machine of \
-         the latter run certus cluster recover, start the manager, and repeat this command",
+        "if it withholds its vote, stop it, and stop the one manager that you want to keep. On the machine \
+         of the manager to keep, run certus cluster recover, start the manager, and repeat this command",
     );
     StateError::Explained(why)
 }

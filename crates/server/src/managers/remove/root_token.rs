@@ -23,7 +23,7 @@ impl Removal {
             outcome: "without_token".to_owned(),
             count: 0,
             names: Vec::new(),
-            text: "root: no remaining manager reports its PKCS#11 token, so no issuer is signed and no manager can join".to_owned(),
+            text: "No remaining manager reports the root's PKCS#11 token, so no intermediate CA can be signed and no manager can join".to_owned(),
             remedy: Some(
                 "keep the token, and give it to another manager: certus cluster root bring-online URI --data-dir DIR".to_owned(),
             ),

@@ -42,7 +42,7 @@ async fn ready_to_leave(State(root): State<Arc<OfflineRoot>>, excepted: String) 
 
 async fn take_offline(State(root): State<Arc<OfflineRoot>>, body: String) -> Response {
     let mut lines = body.lines().peekable();
-    let malformed = |_| Diagnostic::new(error_code::BAD_MESSAGE, "this is no key hash");
+    let malformed = |_| Diagnostic::new(error_code::BAD_MESSAGE, "this is not a key hash");
     let key_hash = lines.next().unwrap_or_default().trim().parse().map_err(malformed);
     let uri = lines.next_if(|line| KeyUri::is_one(line.as_bytes()));
     match key_hash.and_then(|key_hash| Ok((key_hash, ids(lines)?))) {
@@ -52,7 +52,7 @@ async fn take_offline(State(root): State<Arc<OfflineRoot>>, body: String) -> Res
 }
 
 fn ids<'a>(lines: impl Iterator<Item = &'a str>) -> Result<Vec<NodeId>, Diagnostic> {
-    let malformed = |_| Diagnostic::new(error_code::BAD_MESSAGE, "this is no manager's id");
+    let malformed = |_| Diagnostic::new(error_code::BAD_MESSAGE, "this is not a manager's id");
     lines.map(|id| id.trim().parse().map_err(malformed)).collect()
 }
 

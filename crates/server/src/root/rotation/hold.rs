@@ -43,7 +43,7 @@ impl RootRotator {
             && self.gate.passes(&root, Meanwhile::FormerSigns).await?
         {
             self.set_hold(root.key_hash(), false).await?;
-            info!(root = %root.key_hash().short(), "the new root no longer waits for other programs");
+            info!(root = %root.key_hash().short(), "the new root no longer waits for applications");
         }
         Ok(())
     }

@@ -94,15 +94,17 @@ impl RootRotator {
 
 fn ended_urls(step: Step) -> v1::Effect {
     let root = match step {
-        Step::Begin => "the oldest former root",
+        Step::Begin => "the oldest previous root",
         Step::Undo => "the undone root",
-        _ => "any former root",
+        _ => "any previous root",
     };
     v1::Effect {
         subject: "url".to_owned(),
         outcome: "ended".to_owned(),
-        text: format!("URLs with the pin of {root}: no longer work for logins, CI jobs and new machines"),
-        remedy: Some("give those that keep such a URL the current one: certus cluster status".to_owned()),
+        text: format!(
+            "URLs with the fingerprint of {root} no longer work for logins, CI jobs and new machines"
+        ),
+        remedy: Some("replace such URLs with the current one: certus cluster status".to_owned()),
         ..v1::Effect::default()
     }
 }

@@ -20,7 +20,7 @@ impl RootRotator {
     /// Fails if undoing the rotation would.
     pub(super) fn require_former_root(&self) -> Result<(), Diagnostic> {
         self.former_root()?.map_or(Ok(()), |former| self.require_signature(&former)).map_err(|why| {
-            why.fact("needed by", "the former root, which would sign again")
+            why.fact("needed by", "the previous root, which would sign again")
                 .hint("connect its token. If the key is lost, keep the new root: certus cluster root rotate --finish")
         })
     }

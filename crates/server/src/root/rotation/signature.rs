@@ -68,7 +68,7 @@ impl RootRotator {
         if is_revoked.map_err(|error| error.explain())? {
             return Err(Diagnostic::new(
                 error_code::COMPANY_ANSWER,
-                "an admin has confirmed that the company revoked this answer",
+                "an admin has confirmed that the external CA revoked this answer",
             )
             .fact("serial", answer.serial)
             .hint("ask for a new one: certus cluster root request --output FILE"));
@@ -76,7 +76,7 @@ impl RootRotator {
         if self.is_held().map_err(|error| error.explain())? {
             return Err(Diagnostic::new(
                 error_code::ROOT_ROTATION,
-                "the answer is valid, but other programs have not loaded the new root's revocation list yet",
+                "the answer is valid, but applications have not loaded the new root's CRL yet",
             )
             .hint("try again in a minute; certus cluster status names the workers that the root waits for"));
         }
@@ -110,7 +110,7 @@ impl RootRotator {
         {
             return Err(Diagnostic::new(
                 error_code::COMPANY_ANSWER,
-                "the path length leaves no room for the issuers of an undone root",
+                "the path length leaves no room for the intermediate CAs of an undone root",
             )
             .hint("ask for a path length of 2; or run certus cluster root rotate, and send a new request"));
         }
@@ -120,9 +120,9 @@ impl RootRotator {
             .map_err(|error| error.explain())?;
 
         if !outside.is_empty() && !request.allow_other_names {
-            return Err(Diagnostic::new(error_code::OUTSIDE_CONSTRAINTS, "the company's name constraints exclude names that the cluster uses")
+            return Err(Diagnostic::new(error_code::OUTSIDE_CONSTRAINTS, "the external CA's name constraints exclude names that the cluster uses")
                 .fact("names", company::named(&outside).join(", "))
-                .hint("ask for constraints that permit them; a manager's port gets another name by --public-name. If the company's programs need not accept these certificates, add --allow-other-names"));
+                .hint("ask for constraints that permit them; --public-name gives a manager's port another name. If applications that trust the external root CA need not accept these certificates, add --allow-other-names"));
         }
         self.require_usable(&signed.path[0])?;
         Ok(RootSignature {
@@ -139,7 +139,7 @@ impl RootRotator {
         let kept = signature.certificates();
         let lost = self.crosses()?.into_iter().filter_map(|cross| {
             let named = Vec::from_iter(kept.iter().filter(|ca| ca.subject_der == cross.issuer_der));
-            let key = if named.is_empty() { "" } else { " with its former key" };
+            let key = if named.is_empty() { "" } else { " with its previous key" };
             (!named.iter().any(|ca| cross.verify_signed_by(ca))).then(|| format!("{}{key}", cross.issuer))
         });
         Ok(lost.collect())

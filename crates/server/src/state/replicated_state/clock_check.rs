@@ -122,7 +122,7 @@ pub enum ClockError {
         known: UnixTime,
     },
     /// The majority has another time.
-    #[error("the manager's clock says {now}, and the majority's {others}: {}", off(*now, *others, "behind"))]
+    #[error("the manager's clock says {now}, and most managers' clocks say {others}: {}", off(*now, *others, "behind"))]
     Differs {
         /// The time of the clock.
         now: UnixTime,

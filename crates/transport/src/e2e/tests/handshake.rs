@@ -71,7 +71,7 @@ async fn different_bindings_prevent_a_session() {
         let why = dialled.explain();
         assert_eq!(why.code, error_code::E2E_FAILED);
         assert!(why.facts[0].1.contains(is_here) && why.facts[1].1.contains(is_there), "{why}");
-        assert_eq!(why.hint.unwrap().contains("TLS ends between"), here.shape() == there.shape());
+        assert_eq!(why.hint.unwrap().contains("TLS is terminated between"), here.shape() == there.shape());
         assert!(matches!(answered, E2eError::NotForUs { .. }));
     }
     // Equal bindings work.
