@@ -1,4 +1,4 @@
-# Each rule against series that should set it off, and some that should not: promtool test rules alerts.test.yaml
+# Tests each rule with series that should fire it, and some that should not: promtool test rules alerts.test.yaml
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 tests:
@@ -16,7 +16,7 @@ tests:
               job: 'certus'
             exp_annotations:
               summary: 'm1:9743 does not answer Prometheus'
-              description: 'Look at systemctl status on that machine, then at the log.'
+              description: 'Run systemctl status on that machine, then read the log.'
   - interval: 1m
     input_series:
       - series: 'certus_certificate_unsaved{instance="w1:9744"}'
@@ -61,7 +61,7 @@ tests:
               severity: warning
               instance: 'm1:9743'
             exp_annotations:
-              summary: '1 of the managers that vote do not answer m1:9743'
+              summary: '1 voting managers are unreachable from m1:9743'
               description: 'certus cluster status names them.'
   - interval: 1m
     input_series:
@@ -90,7 +90,7 @@ tests:
               instance: 'm1:9743'
               manager: 'm3'
             exp_annotations:
-              summary: 'Manager m3 lacks 5000 entries of the log'
+              summary: 'Manager m3 lacks 5000 entries of the Raft log'
               description: 'Look at its log, its disk and its network.'
   - interval: 1m
     input_series:
@@ -190,7 +190,7 @@ tests:
               cluster: 'prod'
             exp_annotations:
               summary: 'The certificates of 3 nodes of prod have expired'
-              description: 'certus cluster status says how each comes back. If they are gone: certus node remove --expired 1d.'
+              description: 'certus cluster status says how to bring each node back. If their machines are gone, run certus node remove --expired 1d.'
       - alertname: CertusNodesOverdue
         eval_time: 20m
   - interval: 1m
@@ -255,8 +255,8 @@ tests:
               severity: critical
               instance: 'm1:9743'
             exp_annotations:
-              summary: 'In less than 30 days, the managers can issue nothing without the root''s key'
-              description: 'Bring the key back: certus cluster root bring-online FILE (CT-4124).'
+              summary: 'Issuing stops within 30 days unless the root key is brought online'
+              description: 'Bring the root key online: certus cluster root bring-online FILE (CT-4124).'
   - interval: 1m
     input_series:
       - series: 'certus_manager_services_overdue{instance="m1:9743"}'
@@ -275,7 +275,7 @@ tests:
               severity: critical
               instance: 'm1:9743'
             exp_annotations:
-              summary: '2 ACME services did not renew in time'
+              summary: '2 certificates of ACME clients were not renewed in time'
               description: 'certus cluster status names them. Check their ACME clients.'
   - interval: 1m
     input_series:
@@ -331,8 +331,8 @@ tests:
               severity: warning
               instance: 'm1:9743'
             exp_annotations:
-              summary: 'The rotation of the root is due to finish, and the former root is still trusted'
-              description: 'certus cluster status names the services and pods that it waits for.'
+              summary: 'The root rotation should have finished, but the previous root is still trusted'
+              description: 'certus cluster status names the applications and pods that the rotation waits for.'
   - interval: 1m
     input_series:
       - series: 'certus_manager_last_backup_timestamp_seconds{instance="m1:9743"}'
@@ -366,8 +366,8 @@ tests:
               severity: warning
               instance: 'm1:9743'
             exp_annotations:
-              summary: 'A revocation list on m1:9743 is incomplete: nginx and others may accept a revoked client'
-              description: 'certus cluster crl names the list, and the manager that must sign it. Start that manager, or bring the root''s key online.'
+              summary: 'A CRL on m1:9743 is incomplete: applications such as nginx may accept a revoked client'
+              description: 'certus cluster crl names the CRL, and the manager that must sign it. Start that manager, or bring the root key online.'
   - interval: 1m
     input_series:
       - series: 'certus_revocations_stale{instance="w1:9744"}'
@@ -511,7 +511,7 @@ tests:
               cluster: 'prod'
             exp_annotations:
               summary: 'The root of prod expires within two years'
-              description: 'Replace it: certus cluster root rotate (CT-3332).'
+              description: 'Rotate the root: certus cluster root rotate (CT-3332).'
   - interval: 1m
     input_series:
       - series: 'certus_accept_failures_total{instance="w1:9744"}'
@@ -524,7 +524,7 @@ tests:
               severity: warning
               instance: 'w1:9744'
             exp_annotations:
-              summary: 'The system refuses connections to w1:9744'
+              summary: 'w1:9744 cannot accept new connections'
               description: 'Raise LimitNOFILE in its systemd unit (CT-3303).'
   - interval: 1m
     input_series:
@@ -585,8 +585,8 @@ tests:
               instance: 'w1:9744'
               source: 'all.crl'
             exp_annotations:
-              summary: 'A revocation list in all.crl on w1:9744 is due'
-              description: 'Write new lists with `certus ca crl`, and replace the file before peers are refused.'
+              summary: 'A CRL in all.crl on w1:9744 expires soon'
+              description: 'Create new CRLs with `certus ca crl`, and replace the file before peers are refused.'
   - interval: 1m
     input_series:
       - series: 'certus_source_crl_this_update_seconds{instance="w1:9744",source="all.crl"}'
@@ -605,7 +605,7 @@ tests:
               instance: 'w1:9744'
               source: 'all.crl'
             exp_annotations:
-              summary: 'A revocation list in all.crl on w1:9744 is outdated'
+              summary: 'A CRL in all.crl on w1:9744 has expired'
               description: 'Replace the file. Peers of that CA are refused, unless `crl_outdated` is `accept`.'
   - interval: 1m
     input_series:
@@ -621,7 +621,7 @@ tests:
               source: 'listener web'
             exp_annotations:
               summary: 'w1:9744 cannot use listener web'
-              description: 'Its log has the reason. Meanwhile the last good certificate, or the last good keys of bearer tokens, stay in use.'
+              description: 'Its log has the reason. Meanwhile the node keeps using the last good certificate or JWT keys.'
   - interval: 1m
     input_series:
       - series: 'certus_ct_unknown_certificates_total{instance="w1:9744",name="example.org"}'
@@ -672,7 +672,7 @@ tests:
               name: 'example.org'
             exp_annotations:
               summary: 'Certificate Transparency is not searched for example.org'
-              description: 'The log of w1:9744 has the reason. If the service limits the rate, set watch_ct.token_file.'
+              description: 'The log of w1:9744 has the reason. If it shows a rate limit, set watch_ct.token_file.'
   - interval: 1m
     input_series:
       - series: 'certus_task_failing{instance="w1:9744",task="publish"}'
@@ -689,7 +689,7 @@ tests:
               task: 'publish'
             exp_annotations:
               summary: 'The task publish of w1:9744 fails'
-              description: 'Its log has the reason. Until it works, other programs lack revocations (publish) or audit entries, or the node keeps its former configuration and may not start again (reload).'
+              description: 'The log of the node has the reason. While publish fails, applications miss revocations. While an audit task fails, audit entries are missing. While reload fails, the node keeps its previous configuration, and may not start again.'
   - interval: 1m
     input_series:
       - series: 'certus_handshake_duration_seconds_bucket{instance="w1:9744",side="server",le="1.0"}'
@@ -713,7 +713,7 @@ tests:
               instance: 'w1:9744'
               side: 'server'
             exp_annotations:
-              summary: 'Handshakes of w1:9744 take more than a second as server'
+              summary: 'Handshakes of w1:9744 take more than a second, as the server'
               description: 'Check the processor load of that machine, then the network.'
   - interval: 1m
     input_series:
@@ -738,8 +738,8 @@ tests:
               instance: 'w1:9744'
               side: 'server'
             exp_annotations:
-              summary: 'New proxied connections of w1:9744 take more than a second as server'
-              description: 'On the side client, check the peer and the network. On the side server, check the service.'
+              summary: 'New proxied connections of w1:9744 take more than a second, as the server'
+              description: 'If the node is the client, check the peer and the network. If it is the server, check the service.'
   - interval: 1m
     input_series:
       - series: 'certus_program_failing{instance="w1:9744",name="/etc/nginx/tls"}'
@@ -755,7 +755,7 @@ tests:
               instance: 'w1:9744'
               name: '/etc/nginx/tls'
             exp_annotations:
-              summary: 'The program /etc/nginx/tls at w1:9744 lacks its current certificate, or does not use it'
+              summary: 'The application /etc/nginx/tls at w1:9744 lacks its current certificate, or does not use it'
               description: 'certus cluster status has the reason.'
   - interval: 1m
     input_series:
@@ -776,7 +776,7 @@ tests:
               instance: 'w1:9744'
               name: '/etc/nginx/tls'
             exp_annotations:
-              summary: 'The certificate of /etc/nginx/tls at w1:9744 expires, and is not replaced'
+              summary: 'The certificate of /etc/nginx/tls at w1:9744 is expiring or has expired, and was not replaced'
               description: 'certus cluster status and the log of the worker have the reason.'
   - interval: 1m
     input_series:
@@ -792,7 +792,7 @@ tests:
               severity: warning
               instance: 'm1:9743'
             exp_annotations:
-              summary: 'Certificates that a person must renew expire soon, or are no longer trusted'
+              summary: 'Manually issued certificates expire soon, or are no longer trusted'
               description: 'certus cluster status names them. Issue each again with --cluster, or revoke it.'
   - interval: 1m
     input_series:
@@ -808,7 +808,7 @@ tests:
               severity: warning
               instance: 'm1:9743'
             exp_annotations:
-              summary: 'Rules for workloads wait for a confirmation, and give no certificates until then'
+              summary: 'Rules for workloads are suspended: their workloads get no certificates until you confirm the rules'
               description: 'certus cluster status says what to do.'
   - interval: 1m
     input_series:
@@ -824,7 +824,7 @@ tests:
               severity: critical
               instance: 'm1:9743'
             exp_annotations:
-              summary: 'Admission rules wait for a confirmation: nobody joins or renews by them'
+              summary: 'OIDC join rules are suspended: nobody can join or renew by them until you confirm the rules'
               description: 'certus cluster status says what to do.'
   - interval: 1m
     input_series:
@@ -840,7 +840,7 @@ tests:
               severity: warning
               instance: 'm1:9743'
             exp_annotations:
-              summary: 'The signature of the company expires within half a year'
+              summary: 'The signature of the external CA on the root expires within half a year'
               description: 'certus cluster status says what to do.'
   - interval: 1m
     input_series:
@@ -856,7 +856,7 @@ tests:
               severity: critical
               instance: 'm1:9743'
             exp_annotations:
-              summary: 'Programs that trust only the company refuse the cluster'
+              summary: 'Applications that trust only the external root CA refuse the cluster'
               description: 'certus cluster status says what to do.'
   - interval: 1m
     input_series:
@@ -872,5 +872,5 @@ tests:
               severity: critical
               instance: 'm1:9743'
             exp_annotations:
-              summary: 'A manager cannot use its PKCS#11 token'
+              summary: 'A manager cannot use its HSM'
               description: 'certus cluster status says what to do.'

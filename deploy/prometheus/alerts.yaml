@@ -10,7 +10,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $labels.instance }} does not answer Prometheus'
-          description: 'Look at systemctl status on that machine, then at the log.'
+          description: 'Run systemctl status on that machine, then read the log.'
       - alert: CertusNotReady
         expr: 'certus_ready == 0'
         for: 5m
@@ -33,7 +33,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $value }} of the managers that vote do not answer {{ $labels.instance }}'
+          summary: '{{ $value }} voting managers are unreachable from {{ $labels.instance }}'
           description: 'certus cluster status names them.'
       - alert: CertusAddressUnresolved
         expr: 'certus_manager_addresses_unresolved > 0'
@@ -49,7 +49,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Manager {{ $labels.manager }} lacks {{ $value }} entries of the log'
+          summary: 'Manager {{ $labels.manager }} lacks {{ $value }} entries of the Raft log'
           description: 'Look at its log, its disk and its network.'
       - alert: CertusClockOff
         expr: 'abs(certus_manager_clock_offset_seconds) > 10'
@@ -97,7 +97,7 @@ groups:
         annotations:
           summary: '{{ $value }} nodes of {{ $labels.cluster }} did not renew in time'
           description: 'certus cluster status names them (CT-3307).'
-      # Workers that are started renew by themselves for 30 days (recover_within), and later after an approval.
+      # An expired worker can renew by itself for 30 days (recover_within). After that, it needs an approval.
       - alert: CertusNodesExpired
         expr: 'max by (cluster) (certus_manager_nodes_expired * on (job, instance) group_left (cluster) certus_cluster_info) > 0'
         for: 10m
@@ -105,7 +105,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The certificates of {{ $value }} nodes of {{ $labels.cluster }} have expired'
-          description: 'certus cluster status says how each comes back. If they are gone: certus node remove --expired 1d.'
+          description: 'certus cluster status says how to bring each node back. If their machines are gone, run certus node remove --expired 1d.'
       - alert: CertusCallsFail
         expr: 'sum by (cluster) (max by (cluster, alarm) ((certus_manager_alarms{alarm="route_refused"} or certus_manager_alarms{alarm="route_fails"}) * on (job, instance) group_left (cluster) certus_cluster_info)) > 0'
         for: 5m
@@ -121,7 +121,6 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} gets no new certificate'
           description: 'Its log has the reasons.'
-      # A node renews at two thirds of the lifetime, and has had many attempts by then.
       - alert: CertusCertificateUnsaved
         expr: 'certus_certificate_unsaved == 1'
         for: 5m
@@ -130,6 +129,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot save its renewed certificate, and has it only in memory'
           description: 'Free space on its disk before you restart it (CT-3302).'
+      # A node renews at two thirds of the lifetime, so with a quarter left it has made many attempts.
       - alert: CertusCertificateEnds
         expr: '(certus_certificate_not_after_seconds{certificate="leaf"} - time()) / (certus_certificate_not_after_seconds{certificate="leaf"} - certus_certificate_not_before_seconds{certificate="leaf"}) < 0.25'
         for: 5m
@@ -151,21 +151,21 @@ groups:
           severity: warning
         annotations:
           summary: 'The root of {{ $labels.cluster }} expires within two years'
-          description: 'Replace it: certus cluster root rotate (CT-3332).'
+          description: 'Rotate the root: certus cluster root rotate (CT-3332).'
       - alert: CertusRootNeeded
         expr: 'certus_manager_root_offline == 1 and certus_manager_issuing_until_timestamp_seconds - time() < 30 * 86400'
         labels:
           severity: critical
         annotations:
-          summary: 'In less than 30 days, the managers can issue nothing without the root''s key'
-          description: 'Bring the key back: certus cluster root bring-online FILE (CT-4124).'
+          summary: 'Issuing stops within 30 days unless the root key is brought online'
+          description: 'Bring the root key online: certus cluster root bring-online FILE (CT-4124).'
       - alert: CertusServicesOverdue
         expr: 'certus_manager_services_overdue > 0 and certus_manager_leading == 1'
         for: 10m
         labels:
           severity: critical
         annotations:
-          summary: '{{ $value }} ACME services did not renew in time'
+          summary: '{{ $value }} certificates of ACME clients were not renewed in time'
           description: 'certus cluster status names them. Check their ACME clients.'
       - alert: CertusAccountsSuspended
         expr: 'certus_manager_accounts_suspended > 0 and certus_manager_leading == 1'
@@ -189,8 +189,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The rotation of the root is due to finish, and the former root is still trusted'
-          description: 'certus cluster status names the services and pods that it waits for.'
+          summary: 'The root rotation should have finished, but the previous root is still trusted'
+          description: 'certus cluster status names the applications and pods that the rotation waits for.'
       - alert: CertusBackupOld
         expr: 'time() - certus_manager_last_backup_timestamp_seconds > 2 * 86400 and certus_manager_leading == 1'
         for: 1h
@@ -205,8 +205,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'A revocation list on {{ $labels.instance }} is incomplete: nginx and others may accept a revoked client'
-          description: 'certus cluster crl names the list, and the manager that must sign it. Start that manager, or bring the root''s key online.'
+          summary: 'A CRL on {{ $labels.instance }} is incomplete: applications such as nginx may accept a revoked client'
+          description: 'certus cluster crl names the CRL, and the manager that must sign it. Start that manager, or bring the root key online.'
       - alert: CertusRevocationsStale
         expr: 'certus_revocations_stale == 1'
         for: 5m
@@ -229,7 +229,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Handshakes of {{ $labels.instance }} take more than a second as {{ $labels.side }}'
+          summary: 'Handshakes of {{ $labels.instance }} take more than a second, as the {{ $labels.side }}'
           description: 'Check the processor load of that machine, then the network.'
       - alert: CertusSlowProxy
         expr: 'histogram_quantile(0.9, sum by (le, instance, side) (rate(certus_proxy_setup_duration_seconds_bucket[5m]))) > 1'
@@ -237,16 +237,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'New proxied connections of {{ $labels.instance }} take more than a second as {{ $labels.side }}'
-          description: 'On the side client, check the peer and the network. On the side server, check the service.'
+          summary: 'New proxied connections of {{ $labels.instance }} take more than a second, as the {{ $labels.side }}'
+          description: 'If the node is the client, check the peer and the network. If it is the server, check the service.'
       - alert: CertusAcceptFails
         expr: 'increase(certus_accept_failures_total[5m]) > 0'
         labels:
           severity: warning
         annotations:
-          summary: 'The system refuses connections to {{ $labels.instance }}'
+          summary: '{{ $labels.instance }} cannot accept new connections'
           description: 'Raise LimitNOFILE in its systemd unit (CT-3303).'
-      # Certificates that other programs or people bring: a quarter of the life, of a long one three weeks.
+      # For configured certificates. Fires with a quarter of the lifetime left, but at most three weeks before the expiry.
       - alert: CertusSourceEnds
         expr: 'certus_source_not_after_seconds - time() < clamp_max((certus_source_not_after_seconds - certus_source_not_before_seconds) / 4, 21 * 86400)'
         for: 5m
@@ -262,21 +262,21 @@ groups:
         annotations:
           summary: 'The certificate of {{ $labels.source }} on {{ $labels.instance }} has expired'
           description: 'Replace the files. The node loads them without a restart.'
-      # A third of the list's lifetime, of a long one three weeks.
+      # Fires with a third of the CRL's lifetime left, but at most three weeks before the expiry.
       - alert: CertusCrlEnds
         expr: 'certus_source_crl_next_update_seconds - time() < clamp_max((certus_source_crl_next_update_seconds - certus_source_crl_this_update_seconds) / 3, 21 * 86400)'
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: 'A revocation list in {{ $labels.source }} on {{ $labels.instance }} is due'
-          description: 'Write new lists with `certus ca crl`, and replace the file before peers are refused.'
+          summary: 'A CRL in {{ $labels.source }} on {{ $labels.instance }} expires soon'
+          description: 'Create new CRLs with `certus ca crl`, and replace the file before peers are refused.'
       - alert: CertusCrlEnded
         expr: 'certus_source_crl_next_update_seconds < time()'
         labels:
           severity: critical
         annotations:
-          summary: 'A revocation list in {{ $labels.source }} on {{ $labels.instance }} is outdated'
+          summary: 'A CRL in {{ $labels.source }} on {{ $labels.instance }} has expired'
           description: 'Replace the file. Peers of that CA are refused, unless `crl_outdated` is `accept`.'
       - alert: CertusSourceFails
         expr: 'certus_source_failing == 1'
@@ -285,8 +285,8 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} cannot use {{ $labels.source }}'
-          description: 'Its log has the reason. Meanwhile the last good certificate, or the last good keys of bearer tokens, stay in use.'
-      # The time of the last find outlasts a restart, and also counts if the find came before the first scrape.
+          description: 'Its log has the reason. Meanwhile the node keeps using the last good certificate or JWT keys.'
+      # The timestamp survives a restart, and also covers a certificate that was found before the first scrape.
       - alert: CertusForeignCertificate
         expr: '(certus_ct_found_timestamp_seconds > 0) > time() - 86400 or increase(certus_ct_unknown_certificates_total[1d]) > 0'
         labels:
@@ -294,7 +294,7 @@ groups:
         annotations:
           summary: 'Somebody got a public certificate for {{ $labels.name }}'
           description: 'CT-3123: the log of {{ $labels.instance }} names its issuer and key.'
-      # A service with a rate limit may need some hours for the first search of many names.
+      # If the search API has a rate limit, the first search for many names can take some hours.
       - alert: CertusCtNotSearched
         expr: 'time() - certus_ct_checked_timestamp_seconds > 6 * 3600'
         for: 3h
@@ -302,7 +302,7 @@ groups:
           severity: warning
         annotations:
           summary: 'Certificate Transparency is not searched for {{ $labels.name }}'
-          description: 'The log of {{ $labels.instance }} has the reason. If the service limits the rate, set watch_ct.token_file.'
+          description: 'The log of {{ $labels.instance }} has the reason. If it shows a rate limit, set watch_ct.token_file.'
       - alert: CertusTaskFails
         expr: 'certus_task_failing == 1'
         for: 10m
@@ -310,14 +310,14 @@ groups:
           severity: warning
         annotations:
           summary: 'The task {{ $labels.task }} of {{ $labels.instance }} fails'
-          description: 'Its log has the reason. Until it works, other programs lack revocations (publish) or audit entries, or the node keeps its former configuration and may not start again (reload).'
+          description: 'The log of the node has the reason. While publish fails, applications miss revocations. While an audit task fails, audit entries are missing. While reload fails, the node keeps its previous configuration, and may not start again.'
       - alert: CertusProgramFails
         expr: 'certus_program_failing == 1'
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: 'The program {{ $labels.name }} at {{ $labels.instance }} lacks its current certificate, or does not use it'
+          summary: 'The application {{ $labels.name }} at {{ $labels.instance }} lacks its current certificate, or does not use it'
           description: 'certus cluster status has the reason.'
       - alert: CertusProgramCertificateEnds
         expr: 'certus_program_expiry_timestamp_seconds - time() < 86400 and certus_program_failing == 1 or certus_program_expiry_timestamp_seconds < time()'
@@ -325,7 +325,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'The certificate of {{ $labels.name }} at {{ $labels.instance }} expires, and is not replaced'
+          summary: 'The certificate of {{ $labels.name }} at {{ $labels.instance }} is expiring or has expired, and was not replaced'
           description: 'certus cluster status and the log of the worker have the reason.'
       - alert: CertusManualCertificatesDue
         expr: 'certus_manager_manual_certificates_due > 0'
@@ -333,7 +333,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Certificates that a person must renew expire soon, or are no longer trusted'
+          summary: 'Manually issued certificates expire soon, or are no longer trusted'
           description: 'certus cluster status names them. Issue each again with --cluster, or revoke it.'
       - alert: CertusWorkloadRulesSuspended
         expr: 'certus_manager_workload_rules_suspended > 0'
@@ -341,7 +341,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Rules for workloads wait for a confirmation, and give no certificates until then'
+          summary: 'Rules for workloads are suspended: their workloads get no certificates until you confirm the rules'
           description: 'certus cluster status says what to do.'
       - alert: CertusAdmissionRulesSuspended
         expr: 'certus_manager_admission_rules_suspended > 0'
@@ -349,7 +349,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'Admission rules wait for a confirmation: nobody joins or renews by them'
+          summary: 'OIDC join rules are suspended: nobody can join or renew by them until you confirm the rules'
           description: 'certus cluster status says what to do.'
       - alert: CertusCompanySignatureExpires
         expr: '(certus_manager_company_signature_expiry_timestamp_seconds > time()) - time() < 183 * 86400'
@@ -357,7 +357,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The signature of the company expires within half a year'
+          summary: 'The signature of the external CA on the root expires within half a year'
           description: 'certus cluster status says what to do.'
       - alert: CertusCompanySignatureMissing
         expr: '(certus_manager_company_signature_expiry_timestamp_seconds > 0) <= time()'
@@ -365,7 +365,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'Programs that trust only the company refuse the cluster'
+          summary: 'Applications that trust only the external root CA refuse the cluster'
           description: 'certus cluster status says what to do.'
       - alert: CertusHardwareFails
         expr: 'certus_manager_hardware_failing > 0'
@@ -373,5 +373,5 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'A manager cannot use its PKCS#11 token'
+          summary: 'A manager cannot use its HSM'
           description: 'certus cluster status says what to do.'
