@@ -4,6 +4,7 @@
 
 pub mod alarms;
 pub mod blocks;
+pub mod effects;
 pub mod flows;
 pub mod format;
 pub mod gaps;

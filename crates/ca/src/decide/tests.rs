@@ -110,7 +110,7 @@ fn an_issuer_must_live_three_times_as_long_as_its_leaves() {
     assert_eq!(
         short.explain().to_string(),
         "CT-2205: an intermediate CA must live 3 times as long as the certificates that it signs \
-         (expected an intermediate CA lifetime of at least 270d; came 269d; leaf lifetime 90d)"
+         (expected an intermediate CA lifetime of at least 270d; got 269d; leaf lifetime 90d)"
     );
     let tiny = Settings { leaf_lifetime: Lifetime::from_secs(9), issuer_lifetime: Lifetime::from_days(1) };
     assert!(matches!(check_settings(&tiny), Err(Refusal::OutOfBounds { .. })));

@@ -183,7 +183,7 @@ impl List<'_> {
         if restore.is_pending || self.circumstances.has_reports {
             let text = match restore.is_pending {
                 true => {
-                    "once the workers are back, approve the restore. Until then no certificates are issued through rules or to ACME accounts"
+                    "once the workers are back, approve the restore. Until then no certificates are issued through rules or to ACME accounts. If you may not approve, first make yourself an admin on the manager's machine: certus cluster operators create --data-dir DIR"
                 }
                 false => {
                     "check and record the lost changes that only nodes know. Then act on each line `left` of the output: a refused node needs a join token"

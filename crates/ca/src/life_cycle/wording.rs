@@ -17,7 +17,8 @@ const NAMES_TO_CHECK: usize = 20;
 
 const WITHOUT_IMPORTED: &str = "remove the imported CA's root from your applications, and replace the certificates that it issued. \
                                 Workers remove it from entries with `adopted_ca`. Its CRLs are no longer updated";
-const NEW_ROOT_FILE: &str = "give your applications the current roots: certus cluster bundle --output ca.crt --force";
+const NEW_ROOT_FILE: &str =
+    "give your applications the current roots: certus cluster bundle --output ca.crt --force";
 
 /// A sentence, and the operator's remedy if there is one.
 type Description = (&'static str, Option<&'static str>);
@@ -52,7 +53,9 @@ impl Effect {
             Outcome::Unchanged | Outcome::Follows => 0,
             // A confirmation lists all that it resumes.
             Outcome::Confirmed => usize::MAX,
-            Outcome::Listed | Outcome::Suspended | Outcome::OtherIncident | Outcome::Changed => NAMES_TO_CHECK,
+            Outcome::Listed | Outcome::Suspended | Outcome::OtherIncident | Outcome::Changed => {
+                NAMES_TO_CHECK
+            }
             Outcome::Distrusted | Outcome::Closed | Outcome::LacksList => NAMES_TO_CHECK,
             Outcome::StillOpen if self.subject == Subject::Block => NAMES_TO_CHECK,
             _ => NAMES_SHOWN,
@@ -66,8 +69,10 @@ impl Effect {
             (Some(noun), 0) => format!("{noun}s"),
             (Some(noun), 1) if names.is_empty() => format!("1 {noun}"),
             (Some(noun), count) if names.is_empty() => format!("{count} {noun}s"),
-            (Some(noun), 1) if self.subject != Subject::Issuer => format!("{noun} {list}"),
             (Some(noun), _) if self.subject == Subject::Issuer => format!("the {noun}s of {list}"),
+            // These may be known only by their join token.
+            (Some(noun), _) if self.outcome == Outcome::Unrecorded => format!("some {noun}s ({list})"),
+            (Some(noun), 1) => format!("{noun} {list}"),
             (Some(noun), count) => format!("{count} {noun}s ({list})"),
         }
     }
@@ -112,14 +117,18 @@ impl Subject {
 
 fn describe_applications(outcome: Outcome) -> Description {
     match outcome {
-        Outcome::Revoked => ("Applications that check CRLs or OCSP will refuse the revoked certificates", None),
+        Outcome::Revoked => {
+            ("Applications that check CRLs or OCSP will refuse the revoked certificates", None)
+        }
         Outcome::Distrusted => (
             "Applications that check the root's CRL will refuse all certificates of the distrusted intermediate CAs. OCSP will answer `unauthorized`",
             None,
         ),
         Outcome::LosesWorker => (
             "The applications of a revoked worker ({}) will get no more CRLs or roots, so they will miss later revocations",
-            Some("stop the applications of the revoked worker, or let it join again: certus token create --id ID --replace"),
+            Some(
+                "stop the applications of the revoked worker, or let it join again: certus token create --id ID --replace",
+            ),
         ),
         Outcome::ReplacesRoot => {
             ("Applications will trust the compromised root until they get the new one", Some(NEW_ROOT_FILE))
@@ -142,20 +151,27 @@ fn describe_applications(outcome: Outcome) -> Description {
             "Applications will learn of the revocation by OCSP only. The CRL cannot be updated, because its manager was removed or its HSM is unreachable",
             None,
         ),
-        Outcome::LosesRoot => {
-            ("Applications will refuse the cluster if they trust only one of these roots: {}", Some(NEW_ROOT_FILE))
-        }
+        Outcome::LosesRoot => (
+            "Applications will refuse the cluster if they trust only one of these roots: {}",
+            Some(NEW_ROOT_FILE),
+        ),
         Outcome::TrustsSignature => (
             "Applications that trust the external root CA will accept the compromised keys until that CA revokes its certificates for them ({})",
-            Some("once the cluster no longer trusts those roots, have the external CA revoke all its certificates for them"),
+            Some(
+                "once the cluster no longer trusts those roots, have the external CA revoke all its certificates for them",
+            ),
         ),
         Outcome::NoList => (
             "Applications will not learn of the revocation, because the cluster lacks the key that signs the CRL",
-            Some("revoke the certificate at the imported CA too, and publish its new CRL: certus cluster crl --add FILE"),
+            Some(
+                "revoke the certificate at the imported CA too, and publish its new CRL: certus cluster crl --add FILE",
+            ),
         ),
         Outcome::LacksList => (
             "Some applications lack the CRL of a new CA ({}). If they check CRLs, they will refuse its certificates until their workers deliver it",
-            Some("start the workers that are offline, and fix the `certificates` entries that fail: certus cluster status"),
+            Some(
+                "start the workers that are offline, and fix the `certificates` entries that fail: certus cluster status",
+            ),
         ),
         Outcome::Follows => (
             "Applications will keep working with the roots that they have. If no worker delivers their CRLs, download the CRLs again",
@@ -168,10 +184,12 @@ fn describe_applications(outcome: Outcome) -> Description {
 fn describe_block(outcome: Outcome) -> Description {
     match outcome {
         Outcome::Blocked => ("Blocked {}", None),
-        Outcome::Unblocked => ("Unblocked {}. Revoked certificates will stay revoked", None),
+        Outcome::Unblocked => ("Unblocked {}. That does not undo any revocation", None),
         Outcome::StillBlocked => (
             "Other blocks will still keep the same machine or person out: {}",
-            Some("to let them back in, check these blocks (certus block list) and remove them too: certus block remove NAME"),
+            Some(
+                "to let them back in, check these blocks (certus block list) and remove them too: certus block remove NAME",
+            ),
         ),
         Outcome::StillOpen => (
             "These accounts may have the blocked address without having presented it, and their changes will stay: {}",
@@ -187,7 +205,9 @@ fn describe_block(outcome: Outcome) -> Description {
         ),
         Outcome::Closed => (
             "These ids will still renew, but cannot join, because the blocked machine gets the same JWTs as a new one: {}",
-            Some("delete the blocked machine, and remove its block when its last JWT has expired: certus block remove NAME"),
+            Some(
+                "delete the blocked machine, and remove its block when its last JWT has expired: certus block remove NAME",
+            ),
         ),
         _ => (
             "The attacker may have removed these blocks: {}",
@@ -197,7 +217,7 @@ fn describe_block(outcome: Outcome) -> Description {
 }
 
 fn describe_other(subject: Subject, outcome: Outcome) -> Description {
-    let listed = |remedy| ("{} will stay in force, and may be the attacker's", Some(remedy));
+    let listed = |remedy| ("{} will stay in force, and should be checked", Some(remedy));
     match (subject, outcome) {
         (Subject::AdoptedCa, Outcome::Distrusted) => (
             "Distrusted {}, because the managers had its key, or because it signed the compromised root",
@@ -242,10 +262,12 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
                 "check the workload rules (certus workload list), then: certus workload confirm --unchanged-since TIME, or certus workload forbid NAME --on PATTERN",
             ),
         ),
-        (Subject::Rule, Outcome::Listed) => {
-            listed("remove each workload rule that you do not recognise: certus workload forbid NAME --on PATTERN")
+        (Subject::Rule, Outcome::Listed) => listed(
+            "remove each workload rule that you do not recognise: certus workload forbid NAME --on PATTERN",
+        ),
+        (Subject::Setting, _) => {
+            ("The attacker may have changed {}", Some("check the settings: certus cluster set"))
         }
-        (Subject::Setting, _) => ("The attacker may have changed {}", Some("check the settings: certus cluster set")),
         (_, Outcome::Changed) => (
             "The attacker may have changed the SANs or settings of {}, which apply at each renewal",
             Some("check these tokens (certus token list), and correct them: certus token set ID"),
@@ -293,13 +315,33 @@ mod tests {
         let worker = Subject::Holder(HolderKind::Worker);
         let many = ["a", "b", "c", "d", "e", "f"];
         let cases: [(_, _, &[&str], _); 7] = [
-            (Subject::Block, Outcome::Blocked, &["worker/web-2"], "Blocked worker/web-2. Undo: certus block remove worker/web-2"),
-            (Subject::Block, Outcome::Blocked, &["a; rm b"], "Blocked a; rm b. Undo: certus block remove NAME"),
-            (worker, Outcome::Revoked, &["web\n2"], "Revoked worker web\\n2."),
-            (worker, Outcome::Revoked, &many, "Revoked 6 workers (a, b, c, d, e, …; --json has more)."),
+            (
+                Subject::Block,
+                Outcome::Blocked,
+                &["worker/web-2"],
+                "Blocked worker/web-2. Undo: certus block remove worker/web-2",
+            ),
+            (
+                Subject::Block,
+                Outcome::Blocked,
+                &["a; rm b"],
+                "Blocked a; rm b. Undo: certus block remove NAME",
+            ),
+            (Subject::Token, Outcome::Revoked, &["a\nb"], "Revoked join token a\\nb."),
+            (
+                Subject::Rule,
+                Outcome::Revoked,
+                &many,
+                "Removed 6 workload rules (a, b, c, d, e, …; --json has more).",
+            ),
             (worker, Outcome::Unchanged, &["a", "b"], "2 workers will not be affected."),
             (Subject::Issuer, Outcome::Distrusted, &["m2"], "Distrusted the intermediate CAs of m2."),
-            (Subject::Rule, Outcome::StillOpen, &["db"], "Workload rule db will still issue new certificates."),
+            (
+                Subject::Rule,
+                Outcome::StillOpen,
+                &["db"],
+                "Workload rule db will still issue new certificates.",
+            ),
         ];
         for (subject, outcome, names, text) in cases {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();

@@ -178,7 +178,8 @@ pub(crate) fn command_row(command: &Command) -> Place {
             }
             LifeCycleCommand::ExpireSignatures { .. } => Place::Event(Event::ExpireSignature),
             LifeCycleCommand::PlaceRoot { .. } => Place::Event(Event::RootOffline),
-            LifeCycleCommand::HoldRoot { .. } | LifeCycleCommand::RecordFollowers { .. } => PART,
+            LifeCycleCommand::HoldRoot { .. } => PART,
+            LifeCycleCommand::RecordFollowers { .. } => Place::Routine,
             LifeCycleCommand::ConfirmRenewal { .. } => PART,
             LifeCycleCommand::DisownIssuer { .. } | LifeCycleCommand::AbandonIssuer { .. } => PART,
             LifeCycleCommand::SetTermsAndRanges { .. } => {

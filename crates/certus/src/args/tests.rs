@@ -169,7 +169,8 @@ fn shown(line: &str) -> Option<Vec<OsString>> {
         }
     }
     words.push(word);
-    let ends = |word: &String| ["|", "<", ">", "2>", ">>", "&&", "&", "…", "\\"].contains(&word.as_str());
+    let ends =
+        |word: &String| ["|", "<", ">", "2>", ">>", "&&", "&", "…", "\\", "#"].contains(&word.as_str());
     let last = words.iter().position(ends).unwrap_or(words.len());
     Some(words[..last].iter().filter(|word| !word.is_empty()).map(OsString::from).collect())
 }
@@ -188,7 +189,8 @@ fn every_command_in_help_and_docs_is_valid() {
     let mut lines = Vec::new();
     helps(&commands_and_aliases(), &mut lines);
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let folders = ["docs", "docs/reference", "docs/security"].map(|folder| root.join(folder));
+    let folders = ["", "concepts", "reference", "runbooks", "security", "tutorials"]
+        .map(|folder| root.join("docs").join(folder));
     let pages = folders.iter().flat_map(|folder| std::fs::read_dir(folder).unwrap());
     let pages = pages.map(|entry| entry.unwrap().path()).chain([root.join("README.md")]);
     for page in pages.filter(|page| page.extension().is_some_and(|extension| extension == "md")) {

@@ -119,13 +119,13 @@ mod tests {
         let good =
             Check { name: "clock", state: State::Ok, summary: "within a second".into(), findings: vec![] };
         let expected = "\
+2 checks: 1 failed, 0 with warnings, 0 skipped
 failure   disk          0 B free
           failure CT-3302: the disk is full
             expected    10 MiB
             actual      0 B
             hint        df -h
-ok        clock         within a second
-2 checks: 1 failed, 0 with warnings, 0 skipped";
+ok        clock         within a second";
         assert_eq!(report_text(&[bad, good]), expected);
     }
 }

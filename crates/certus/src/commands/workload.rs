@@ -106,7 +106,7 @@ async fn forbid(context: &Context, args: &ForbidWorkload) -> Result<Exit, Diagno
         let revoked = count(report.serials.len() as u64, "certificate");
         let enforced = enforcement.as_ref().map(|reply| format!("\n{}", enforced(reply, format::now())));
         let more = enforced.unwrap_or_default() + &effects::lines(&report.effects);
-        format!("forbidden {id}   {revoked} revoked   revision {}{more}", epoch.revision)
+        format!("forbidden {id}   {revoked} revoked{more}")
     });
     note_lists(context, &report.lists_behind, &report.lists_final);
     if !args.on.is_empty() {

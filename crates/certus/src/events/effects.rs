@@ -59,7 +59,6 @@ pub(crate) async fn dry_run(
     let reply = managers.preview_with_connections(request).await?;
     let effects = of(&reply.effects);
     let Some(list) = reply.connections else { return Ok(report_dry_run(context, &effects)) };
-    let effects = hypothetical(&effects);
     let rows = flows::rows(&list, managers.cluster().as_str(), format::now());
     let report = DryRun {
         dry_run: true,
@@ -67,7 +66,7 @@ pub(crate) async fn dry_run(
         connections: Some(rows.iter().map(EndingData::of).collect()),
     };
     context.terminal.report(&report, || {
-        format!("dry run   nothing was changed{}{}", lines(&effects), cuts(&list, &rows))
+        format!("dry run   nothing was changed{}{}", lines(&hypothetical(&effects)), cuts(&list, &rows))
     });
     Ok(Exit::Done)
 }
@@ -106,10 +105,9 @@ fn cuts(list: &v1::FlowList, rows: &[Row<'_>]) -> String {
 
 /// Prints the effects of a command that was not carried out.
 pub(crate) fn report_dry_run(context: &Context, effects: &[EffectReport]) -> Exit {
-    let effects = &hypothetical(effects)[..];
     let text = || match effects.is_empty() {
         true => "dry run   nothing would change".to_owned(),
-        false => format!("dry run   nothing was changed{}", lines(effects)),
+        false => format!("dry run   nothing was changed{}", lines(&hypothetical(effects))),
     };
     context.terminal.report(&DryRun { dry_run: true, effects, connections: None }, text);
     Exit::Done
@@ -132,16 +130,21 @@ pub(super) fn lines_with(effects: &[EffectReport], label: &'static str) -> Strin
         let labels = std::iter::once(label).chain(std::iter::repeat(""));
         labels.zip(lines).map(|(label, line)| format!("\n{label:<9} {line}")).collect::<String>()
     };
-    let sentences = effects.iter().filter(|effect| is_shown(effect)).map(|effect| sentence(&effect.clone().into()));
+    let sentences =
+        effects.iter().filter(|effect| is_shown(effect)).map(|effect| sentence(&effect.clone().into()));
     block("effects", sentences.collect()) + &block(label, remedies)
 }
 
-/// Returns the effects as a dry run words them.
+/// Returns the effects as a dry run prints them. Its JSON stays that of the real command, so that scripts can compare them.
 fn hypothetical(effects: &[EffectReport]) -> Vec<EffectReport> {
     effects.iter().map(|effect| EffectReport { text: would(&effect.text), ..effect.clone() }).collect()
 }
 
-/// Returns false for the managers' own renewals, which ask nothing of the operator. JSON has them.
+/// Returns false for what asks nothing of the operator: unaffected owners, and the managers' own renewals. JSON has them.
 fn is_shown(effect: &EffectReport) -> bool {
-    effect.subject != "manager_port" || matches!(&effect.outcome[..], "revoked" | "listed")
+    match (&effect.subject[..], &effect.outcome[..]) {
+        ("manager_port", outcome) => matches!(outcome, "revoked" | "listed"),
+        (subject, "unchanged") => subject == "verifier",
+        _ => true,
+    }
 }

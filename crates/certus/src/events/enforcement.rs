@@ -154,7 +154,8 @@ pub(crate) fn enforced(reply: &v1::EnforcementReply, now: UnixTime) -> String {
             count(reply.connected.into(), "connected node")
         ),
     }];
-    if reply.cut > 0 {
+    // A revoked worker reports its own connection to the manager.
+    if reply.cut > 0 && reply.connected > 0 {
         let after = reply
             .cut_after_us
             .map_or_else(String::new, |after| format!(" after {}", format::duration(after.into())));

@@ -196,7 +196,8 @@ fn after_a_removal_as_compromised_only_operators_admit_pods() {
     let operator = api.value("certus-operator", "token");
     let requests = ["certus-1", "certus-7", "operator"];
     requests.iter().for_each(|name| api.set("certus-join", &format!("request.{name}"), ""));
-    let refused = "certus-1 was removed as compromised: until it is back, only operators create tokens";
+    let refused =
+        "certus-1 was removed as compromised: until it has joined again, only operators create tokens";
     let is_refused = || first.log().contains(refused) || third.log().contains(refused);
     until("the requests are refused", is_refused, || logs(&[&first, &third], &api));
     fs::remove_dir_all(world.path("certus-1")).unwrap();

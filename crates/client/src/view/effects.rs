@@ -20,7 +20,8 @@ const ACTS: [(&str, &str); 10] = [
 
 /// Returns the sentence of an effect. If that does not name the subjects, they follow it.
 pub fn sentence(effect: &v1::Effect) -> String {
-    let is_counted = matches!(&effect.outcome[..], "unchanged" | "follows") || effect.subject == "certificate";
+    let is_counted =
+        matches!(&effect.outcome[..], "unchanged" | "follows") || effect.subject == "certificate";
     let names: Vec<String> = effect.names.iter().map(|name| certus_pki::escape::line(name).into()).collect();
     match names.first() {
         Some(first) if !is_counted && !effect.text.contains(first) => {
@@ -32,7 +33,8 @@ pub fn sentence(effect: &v1::Effect) -> String {
 
 /// Returns a sentence as a dry run says it. A manager words the effects before it knows whether they will happen.
 pub fn would(sentence: &str) -> String {
-    let act = ACTS.iter().find_map(|(did, verb)| Some(format!("Would {verb}{}", sentence.strip_prefix(did)?)));
+    let act =
+        ACTS.iter().find_map(|(did, verb)| Some(format!("Would {verb}{}", sentence.strip_prefix(did)?)));
     act.as_deref().unwrap_or(sentence).replace(" will ", " would ")
 }
 
@@ -49,7 +51,8 @@ mod tests {
 
     #[test]
     fn subjects_are_named_once() {
-        let effect = |text: &str| v1::Effect { text: text.into(), names: vec!["m2".into()], ..Default::default() };
+        let effect =
+            |text: &str| v1::Effect { text: text.into(), names: vec!["m2".into()], ..Default::default() };
         assert_eq!(sentence(&effect("Revoked manager m2.")), "Revoked manager m2.");
         assert_eq!(sentence(&effect("A manager is offline.")), "A manager is offline (m2).");
     }

@@ -59,7 +59,7 @@ pub fn effects(list: &v1::FlowList, cluster: &str) -> Vec<v1::Effect> {
         outcome: "kept".to_owned(),
         count,
         names: keepers,
-        text: "Live connections are kept open, not terminated".to_owned(),
+        text: "Some live connections will stay open".to_owned(),
         remedy: Some(END_KEPT.to_owned()),
     }))
 }

@@ -37,7 +37,7 @@ pub fn is_until_revoked(token: &v1::Token) -> bool {
 pub fn token_terms(token: &v1::Token) -> String {
     let time =
         |label: &str, secs: Option<u32>| secs.map(|secs| format!("{label} {}", Lifetime::from_secs(secs)));
-    let profiles = (!token.profiles.is_empty()).then(|| format!("only {}", token.profiles.join(" or ")));
+    let profiles = (!token.profiles.is_empty()).then(|| format!("profiles {}", token.profiles.join("+")));
     let secret_url = token.secret_url.then(|| "secret URL".to_owned());
     let terms = [
         secret_url,

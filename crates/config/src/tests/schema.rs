@@ -11,7 +11,8 @@ use super::super::keys::{
 use super::*;
 
 const DOCUMENTATION: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
-const GUIDES: [&str; 6] = ["services", "agents", "lets-encrypt", "vault", "jwt", "revocation"];
+const GUIDES: [&str; 8] =
+    ["services", "migrate-to-mtls", "agents", "agent-certificates", "lets-encrypt", "vault", "jwt", "crl"];
 
 /// A deserializer that returns no value: its error has the fields that a type expects.
 struct FieldsOnly;

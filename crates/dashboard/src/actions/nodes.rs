@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use certus_client::view::alarms::named;
+use certus_client::view::effects::{sentence, would};
 use certus_client::view::flows;
 use certus_client::view::format::{self, count, short_node, thousands};
 use certus_client::view::gaps::{self, Cuts};
@@ -111,18 +112,17 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
 
 fn effects(effects: &[v1::Effect], is_done: bool) -> Vec<Message> {
     let message = |effect: &v1::Effect| {
-        let number = if effect.count > 0 { format!(" ({})", thousands(effect.count)) } else { String::new() };
+        let text = if is_done { sentence(effect) } else { would(&sentence(effect)) };
         let tone = match effect.outcome.as_str() {
             "revoked" if is_done => Tone::Bad,
             "kept" if effect.subject == "connection" => Tone::Warning,
             _ => Tone::Quiet,
         };
         Message::new(
-            &if is_done { effect.outcome.replace('_', " ") } else { "would be".to_owned() },
+            &if is_done { effect.outcome.replace('_', " ") } else { "preview".to_owned() },
             tone,
-            &format!("{}{number}", effect.text),
+            &text,
         )
-        .detail(Some(named(&effect.names)).filter(|names| !names.is_empty()))
         .detail(effect.remedy.as_ref())
     };
     effects.iter().map(message).collect()

@@ -189,6 +189,6 @@ pub(crate) fn expired_hint(id: &NodeId) -> String {
 
 /// Returns the diagnostic of a node that was removed.
 pub(crate) fn removed_diagnostic() -> Diagnostic {
-    Diagnostic::new(error_code::REMOVED, "this node was removed from the cluster")
+    Diagnostic::new(error_code::REMOVED, "this node was revoked, or removed from the cluster")
         .hint("to enrol it again: certus token create --id ID --replace, then start it with that token")
 }

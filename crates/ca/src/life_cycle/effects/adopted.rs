@@ -22,7 +22,7 @@ impl Comparison<'_> {
         self.report.add(
             Subject::AdoptedCa,
             outcome,
-            format!("imported {}", adopted.adopted_at),
+            format!("of {}", adopted.adopted_at),
             adopted.adopted_at,
         );
         Ok(outcome != Outcome::Listed)

@@ -3,23 +3,29 @@
 use super::Description;
 use crate::life_cycle::report::Outcome;
 use crate::read::HolderKind::{
-    self, Adopted, JoiningManager, Manager, ManagerPort, Manual, Operator, Pod, PodCertificate, Program, Service,
-    Worker, Workload,
+    self, Adopted, JoiningManager, Manager, ManagerPort, Manual, Operator, Pod, PodCertificate, Program,
+    Service, Worker, Workload,
 };
 
 const RENEW_BY_ACME: &str = "force a renewal at each ACME client that does not support ARI";
-const RESTART_PODS: &str = "restart these pods, so that they get new certificates: kubectl delete pod -n NAMESPACE NAME";
-const ISSUE_AGAIN: &str = "replace each manually issued certificate: certus cert sign --cluster, or certus cert issue --cluster";
-const MAY_BE_ATTACKERS: &str = "{} will stay valid, and may be the attacker's";
+const RESTART_PODS: &str =
+    "restart these pods, so that they get new certificates: kubectl delete pod -n NAMESPACE NAME";
+const ISSUE_AGAIN: &str =
+    "replace each manually issued certificate: certus cert sign --cluster, or certus cert issue --cluster";
+const REVOKED_NODE: &str = "Revoked {}. Each node will enforce that once it learns of it";
+const TO_CHECK: &str = "{} will stay valid, and should be checked";
 
 pub(super) fn describe(kind: HolderKind, outcome: Outcome) -> Description {
     match (outcome, kind) {
         (Outcome::Revoked, Manager) => (
-            "Revoked {}",
+            REVOKED_NODE,
             Some(
-                "give another manager's address to all that know only this one: offline nodes, operators, ACME clients, and `cluster set --url`",
+                "wherever only a revoked manager's address is configured, enter another: offline nodes, operators, ACME clients, `cluster set --url`",
             ),
         ),
+        (Outcome::Revoked, Worker | Pod | Operator | JoiningManager | Adopted | Workload) => {
+            (REVOKED_NODE, None)
+        }
         (Outcome::Revoked, _) => ("Revoked {}", None),
 
         (Outcome::Distrusted, Worker | Pod | Manager) => {
@@ -57,11 +63,14 @@ pub(super) fn describe(kind: HolderKind, outcome: Outcome) -> Description {
             "{} will stay valid below the previous root. ARI will ask for a renewal now, and the rotation will wait for that",
             Some(RENEW_BY_ACME),
         ),
-        (Outcome::BelowFormerRoot, _) => {
-            ("{} will stay valid below the previous root. The rotation will wait for the renewal or expiry", None)
-        }
+        (Outcome::BelowFormerRoot, _) => (
+            "{} will stay valid below the previous root. The rotation will wait for the renewal or expiry",
+            None,
+        ),
 
-        (Outcome::Suspended, Program | Workload) => ("{} will stay valid until expiry, but cannot renew", None),
+        (Outcome::Suspended, Program | Workload) => {
+            ("{} will stay valid until expiry, but cannot renew", None)
+        }
         (Outcome::Suspended, Worker | Pod | Operator) => {
             ("{} will stay valid until expiry, but cannot renew while the join rule is suspended", None)
         }
@@ -72,7 +81,9 @@ pub(super) fn describe(kind: HolderKind, outcome: Outcome) -> Description {
         (Outcome::Renews, Worker | Pod | Manager) => {
             ("{} will renew now, or on reconnecting. Connections will stay open", None)
         }
-        (Outcome::Renews, Operator | JoiningManager) => ("{} will stay valid, and renew at the next command", None),
+        (Outcome::Renews, Operator | JoiningManager) => {
+            ("{} will stay valid, and renew at the next command", None)
+        }
         (Outcome::Renews, Program | Workload) => ("Workers will renew {} now, or on reconnecting", None),
         (Outcome::Renews, Service) => ("{} will stay valid. ARI will ask for a renewal now", None),
         (Outcome::Renews, Manual) => (
@@ -82,22 +93,24 @@ pub(super) fn describe(kind: HolderKind, outcome: Outcome) -> Description {
         (Outcome::Renews, PodCertificate | Adopted) => ("{} will stay valid until expiry", None),
 
         (Outcome::Listed, Worker | Pod) => (
-            MAY_BE_ATTACKERS,
+            TO_CHECK,
             Some(
                 "remove each worker that you do not recognise: certus node remove NAME, or all workers of a join token: certus cert revoke --token ID",
             ),
         ),
         (Outcome::Listed, Operator) => (
-            MAY_BE_ATTACKERS,
+            TO_CHECK,
             Some("remove each operator that you do not recognise: certus cluster operators remove NAME"),
         ),
         (Outcome::Listed, Manager | JoiningManager) => (
-            MAY_BE_ATTACKERS,
+            TO_CHECK,
             Some("remove each manager that you do not recognise: certus manager remove NAME --compromised"),
         ),
         (Outcome::Listed, _) => (
-            MAY_BE_ATTACKERS,
-            Some("revoke each certificate that you do not recognise (certus cert list --services): certus cert revoke SERIAL"),
+            TO_CHECK,
+            Some(
+                "revoke each certificate that you do not recognise (certus cert list --services): certus cert revoke SERIAL",
+            ),
         ),
 
         (Outcome::StillOpen, Operator) => (
@@ -130,11 +143,11 @@ pub(super) fn describe(kind: HolderKind, outcome: Outcome) -> Description {
 
         (Outcome::GrantChanged, _) => ("Changed the permission level of {}", None),
         (Outcome::Follows, Operator) => (
-            "{} will trust the new root at the next command. Until then, applications may refuse the old chain in the operator's files",
+            "{} will get the current roots at the next command. Until then, applications may refuse the old chain in the operator's files",
             None,
         ),
         (Outcome::Follows, _) => {
-            ("{} will trust the new root now, or on reconnecting. Connections will stay open", None)
+            ("{} will get the current roots now, or on reconnecting. Connections will stay open", None)
         }
         _ => ("{} will not be affected", None),
     }

@@ -135,7 +135,7 @@ async fn add(context: &Context, managers: &ManagerClient, args: &AddBlock) -> Re
         let revoked = count(report.serials.len() as u64, "certificate");
         let enforced = enforcement.as_ref().map(|reply| format!("\n{}", enforced(reply, format::now())));
         let more = enforced.unwrap_or_default() + &effects::lines(&report.effects);
-        format!("blocked   {}   {revoked} revoked   revision {}{more}", report.blocked, epoch.revision)
+        format!("blocked   {}   {revoked} revoked{more}", report.blocked)
     });
     note_lists(context, &report.lists_behind, &report.lists_final);
     let is_address = matches!(target.kind, Some(block_target::Kind::Address(_)));

@@ -15,8 +15,8 @@ use serde::Serialize;
 use crate::commands::approve::restored::RestoreData;
 use crate::commands::cluster::autolock::plaintext_managers;
 use crate::commands::cluster::company::{self, CompanyData};
-use crate::commands::cluster::policy::webhook::{self, WebhookData};
 use crate::commands::cluster::policy::SettingsData;
+use crate::commands::cluster::policy::webhook::{self, WebhookData};
 use crate::context::{Context, login_url};
 use crate::events::enforcement::{GAPS_SHOWN, GapData, away, details};
 use crate::events::steps::{self, StepData};
@@ -379,7 +379,10 @@ fn report_text(status: &v1::ClusterStatus) -> String {
 /// Returns the first line: whether anything needs attention.
 fn verdict(status: &v1::ClusterStatus) -> (&'static str, String) {
     let alarms = alarms::of(status);
-    let worst = alarms.iter().filter(|alarm| alarm.severity > Severity::Notice).min_by_key(|alarm| Reverse(alarm.severity));
+    let worst = alarms
+        .iter()
+        .filter(|alarm| alarm.severity > Severity::Notice)
+        .min_by_key(|alarm| Reverse(alarm.severity));
     match (worst, certus_client::view::steps::of(status).len() as u64) {
         (Some(alarm), _) => (alarm.severity.name(), alarm.diagnostic.message.clone()),
         (None, 0) => ("healthy", "no warnings".to_owned()),

@@ -144,19 +144,17 @@ fn confirm(terminal: Terminal, remove: &Remove) -> Result<(), Diagnostic> {
 /// Formats the report of a manager that is on no record. Nothing says which issuers were its own.
 fn unrecorded_text(reply: &v1::RemoveManagerReply) -> String {
     format!(
-        "reported  {}   revision {}: this manager is not in the database\nCAs       the intermediate CAs of \
+        "reported  {}: this manager is not in the database\nCAs       the intermediate CAs of \
          all managers that are not in the database are distrusted, as soon as a worker reports \
          them\nnodes     a node with an unrecorded certificate from these CAs needs a new join token: \
          certus approve --restored --dry-run lists them",
-        format::short_node(&reply.node),
-        reply.epoch.unwrap_or_default().revision
+        format::short_node(&reply.node)
     )
 }
 
 /// Formats the removal alone.
 fn removal_text(reply: &v1::RemoveManagerReply) -> String {
     let manager = format::short_node(&reply.node);
-    let revision = reply.epoch.unwrap_or_default().revision;
     let certificates = count(reply.leaves, "certificate");
     let renewed = match reply.leaves {
         0 => "no node needs a certificate from another manager".to_owned(),
@@ -165,10 +163,10 @@ fn removal_text(reply: &v1::RemoveManagerReply) -> String {
     };
     match reply.removed_at.map(format::at) {
         Some(since) => format!(
-            "distrusted {manager}   revision {revision}: its intermediate CAs are rejected everywhere\n\
+            "distrusted {manager}: its intermediate CAs are rejected everywhere\n\
              removed   {since}, earlier\nissued    {renewed}"
         ),
-        None => format!("removed   {manager}   revision {revision}\nissued    {renewed}"),
+        None => format!("removed   {manager}\nissued    {renewed}"),
     }
 }
 
@@ -204,16 +202,13 @@ mod tests {
     #[test]
     fn the_consequences_are_explained() {
         let text = planned_text(&reply(true, 12), false);
-        assert!(
-            text.starts_with("removed   m2   revision 7\nissued    12 certificates that it signed are"),
-            "{text}"
-        );
+        assert!(text.starts_with("removed   m2\nissued    12 certificates that it signed are"), "{text}");
         assert!(text.contains("If others get its disk") && text.contains("cluster root rotate"), "{text}");
         let text = planned_text(&reply(false, 0), false);
         assert!(text.contains("it could not decrypt"), "{text}");
         assert!(text.contains("issued    no node needs a certificate from another manager\n"), "{text}");
         let text =
             removal_text(&v1::RemoveManagerReply { removed_at: Some(1_764_000_000), ..reply(true, 0) });
-        assert!(text.starts_with("distrust  m2   revision 7") && text.contains("removed   2025-"), "{text}");
+        assert!(text.starts_with("distrusted m2: ") && text.contains("removed   2025-"), "{text}");
     }
 }

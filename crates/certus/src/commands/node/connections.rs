@@ -143,7 +143,7 @@ impl Permissive {
         let Permissive { name, transport, until, watched_since, .. } = self;
         let mut lines = vec![format!("{name} ({transport}), plaintext until {until}")];
         let since = match &self.last {
-            Some(last) => format!("no plaintext since {last}"),
+            Some(last) => format!("last plaintext connection at {last}"),
             None => format!("no plaintext since counting began, {watched_since}"),
         };
         let is_over = until.parse().is_ok_and(|until: UnixTime| until <= format::now());

@@ -179,8 +179,7 @@ fn report_text(node: &v1::NodeRecord, detail: &v1::NodeDetail, now: UnixTime) ->
     let others = detail.live.iter().filter(|cert| !cert.newest).count() as u64;
     if others > 0 {
         let at_least = if detail.more { "at least " } else { "" };
-        let which = "older, neither revoked nor expired";
-        line("and", format!("{at_least}{} {which}", count(others, "certificate")));
+        line("older", format!("{at_least}{} still valid", count(others, "certificate")));
     }
     lines.join("\n")
 }

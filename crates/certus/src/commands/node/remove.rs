@@ -78,7 +78,7 @@ pub(crate) async fn run(context: &Context, remove: RemoveNode) -> Result<Exit, D
     };
     context.terminal.report(&report, || {
         let is_by_rule = detail.node.as_ref().is_some_and(|node| node.rule.is_some());
-        let mut text = report_text(&identity, is_by_rule, report.serials.len() as u64, epoch.revision);
+        let mut text = report_text(&identity, is_by_rule, report.serials.len() as u64);
         if let Some(enforcement) = &enforcement {
             text.push('\n');
             text.push_str(&enforced(enforcement, format::now()));
@@ -206,7 +206,7 @@ fn confirm(terminal: Terminal, id: &str, detail: &v1::NodeDetail) -> Result<(), 
     }
 }
 
-fn report_text(identity: &str, is_by_rule: bool, certs: u64, revision: u64) -> String {
+fn report_text(identity: &str, is_by_rule: bool, certs: u64) -> String {
     let node = format::short_node(identity);
     let pad = 10usize.saturating_sub(node.chars().count()).max(2);
     let live = match certs {
@@ -226,10 +226,7 @@ fn report_text(identity: &str, is_by_rule: bool, certs: u64, revision: u64) -> S
         ),
         false => certus_client::readmission::readmission_hint(&node),
     });
-    format!(
-        "removed   {node}   {certs} revoked   revision {revision}\n{live}to rejoin {}",
-        back.unwrap_or_default()
-    )
+    format!("removed   {node}   {certs} revoked\n{live}to rejoin {}", back.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -238,18 +235,16 @@ mod tests {
 
     #[test]
     fn the_consequences_are_explained() {
-        let text = report_text("spiffe://prod/worker/web-2", false, 2, 118);
+        let text = report_text("spiffe://prod/worker/web-2", false, 2);
+        assert!(text.starts_with("removed   web-2   2 certificates revoked\nnodes     reject"));
+        assert!(text.contains("\nweb-2     stops once it receives the revocation"), "{text}");
+        assert!(text.contains("to rejoin certus token create --id web-2 --replace, then start"), "{text}");
         assert!(
-            text.starts_with("removed   web-2   2 certificates revoked   revision 118\nnodes     reject")
-        );
-        assert!(text.contains("\nweb-2     stops when it receives this"), "{text}");
-        assert!(text.contains("back      certus token create --id web-2 --replace, then start"), "{text}");
-        assert!(
-            report_text("spiffe://prod/client/ann", false, 1, 7)
+            report_text("spiffe://prod/client/ann", false, 1)
                 .contains("certus cluster operators create --id ann")
         );
-        let by_rule = report_text("spiffe://prod/worker/vm-7", true, 1, 7);
-        assert!(by_rule.contains("back      certus block remove worker/vm-7;"), "{by_rule}");
+        let by_rule = report_text("spiffe://prod/worker/vm-7", true, 1);
+        assert!(by_rule.contains("to rejoin certus block remove worker/vm-7;"), "{by_rule}");
     }
 
     #[test]

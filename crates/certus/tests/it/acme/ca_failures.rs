@@ -68,7 +68,7 @@ fn a_recalled_certificate_is_replaced_at_the_next_check_and_not_in_a_loop() {
     // Also if the process ends again and again.
     let asked = front.count("suggestion 200");
     let (node, _) = start(&world, "a", Some("a.yaml"));
-    node.wait_for_log("the pause after the last try");
+    node.wait_for_log("still waits after its last attempt");
     until("the CA is asked", || front.count("suggestion 200") > asked, || front.log());
     assert!(secs_until(&state(&world, "a")["next_try"]) > 0, "{}", node.log());
     assert_eq!(front.count("order 201"), 2, "{}", front.log());

@@ -225,7 +225,7 @@ fn a_refusal_is_explained_and_the_ca_is_left_alone() {
     assert!(said.code == 3 && said.stderr.contains("does not answer"), "{}", said.stderr);
     assert_eq!(said.json()["certificates"][0]["next_try"], next_try);
     let (node, _) = start(&world, "a", Some("a.yaml"));
-    node.wait_for_log("the pause after the last try");
+    node.wait_for_log("still waits after its last attempt");
     assert_eq!((&state(&world, "a")["next_try"], orders()), (&next_try, 1));
     world.run(&["acme", "renew", "--data-dir", "a"]).ok();
     until("it tries again", || state(&world, "a")["failures"] == 2, || node.log() + &pebble_log(&world));

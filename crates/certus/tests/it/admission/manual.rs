@@ -11,9 +11,10 @@ use crate::support::repository::repository;
 
 /// Returns the command that adds the rule `name` in the manual, and its issuer.
 pub(super) fn rule_line(name: &str) -> (String, String) {
-    let page = ["docs/admission.md", "docs/operators.md"]
+    let page = ["docs/admission.md", "docs/cloud-machines.md", "docs/sso.md"]
         .map(|page| std::fs::read_to_string(repository().join(page)).unwrap())
         .concat()
+        .replace("\n$ ", "\n")
         .replace("\\\n", "")
         .replace('\'', "");
     let line =

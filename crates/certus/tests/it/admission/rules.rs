@@ -65,7 +65,7 @@ fn i6_only_a_matching_token_gets_a_certificate_and_a_refusal_never_shows_the_rul
         "--claim",
         "ref=refs/heads/main",
     ];
-    assert!(world.run(&public).failed(2, "CT-5101").stderr.contains("everybody"));
+    assert!(world.run(&public).failed(2, "CT-5101").stderr.contains("would let anybody join"));
     world.run(&["--home", "job", "admit", "remove", "deploy"]).failed(1, "CT-2201");
 }
 
@@ -84,7 +84,7 @@ fn a_client_logs_in_at_two_places_and_an_older_login_gains_no_other_rules_grant(
     log_in("b", json!("pull")).ok();
     assert!(may("a", &["node", "list"]) && may("b", &["node", "list"]) && !may("a", &["token", "create"]));
     let both = log_in("c", json!(["pull", "main"]));
-    assert!(format!("{}{}", both.stdout, both.stderr).contains("several rules"));
+    assert!(format!("{}{}", both.stdout, both.stderr).contains("several join rules"));
     log_in("c", json!("main")).ok();
     assert!(may("c", &["token", "create"]) && !may("a", &["token", "create"]));
 
@@ -136,7 +136,7 @@ fn a_worker_renews_only_with_a_fresh_token_and_then_leaves_the_record() {
     set_rule("10s");
     rotate(world, &vm, "ci-1");
     world.write_secret("vm.jwt", &issuer.token(&json!({ "host": "db", "repository_id": "815" })));
-    vm.wait_for_log("no rule admits this token");
+    vm.wait_for_log("no join rule matches this JWT");
     until("it is forgotten", || nodes(world, &["--all"]).is_empty(), || vm.log());
     let attempts = || vm.log().matches("cannot join again").count();
     let before = attempts();
@@ -198,7 +198,7 @@ fn a_compromised_manager_suspends_the_rules_until_an_admin_confirms_them() {
     assert_ne!(world.run(&["--home", "before", "node", "list"]).code, 0);
     let refused = log_in(world, &url, "after", &issuer.token(&json!({})));
     assert!(format!("{}{}", refused.stdout, refused.stderr).contains("suspended"));
-    assert!(world.run(&["cluster", "status"]).stdout.contains("1 admission rule"));
+    assert!(world.run(&["cluster", "status"]).stdout.contains("1 join rule"));
     let confirm = |since| world.line(&format!("admit confirm --unchanged-since {since} --json"));
     assert_ne!(confirm(next_second()).code, 0, "that is after the report");
     assert_eq!(confirm(since).ok().json()["confirmed"], 1);
@@ -213,7 +213,7 @@ fn a_node_names_its_rule_and_leaves_it_with_a_join_token_from_any_source() {
     issuer.rule(&world, "other", &[]);
     for (run, source) in ["CERTUS_TOKEN", "token_file"].into_iter().enumerate() {
         world.write_secret("vm.jwt", &issuer.token(&json!({ "run_id": run })));
-        assert!(world.line("admit test vm.jwt").stdout.contains("several rules"));
+        assert!(world.line("admit test vm.jwt").stdout.contains("several join rules"));
         assert_eq!(world.line("admit test vm.jwt --rule other --json").ok().json()["rule"], "other");
         let start =
             || world.command(&["worker", "start", "--manager", &login_url(&world), "--data-dir", source]);
@@ -250,7 +250,7 @@ fn a_rule_for_an_unknown_issuer_says_whom_it_admits_and_asks_on_a_terminal() {
     let _manager = world.manager();
     let add = format!("admit add ci --issuer {}", issuer.url);
     let note = world.line(&format!(r"{add} --claim-any team=a\,b,c --grant admin")).ok().stderr;
-    assert!(note.contains("everybody") && note.contains("team=a,b or c"), "{note}");
+    assert!(note.contains("would let anybody join") && note.contains("team=a,b or c"), "{note}");
     assert!(world.line(&format!("{add} --replace --reset")).failed(2, "CT-5101").stderr.contains("--force"));
     world.line(&format!("{add} --replace --reset --force")).ok();
     if !test_requirements::has_program("python3") {

@@ -71,7 +71,7 @@ fn a_token_opens_a_service_over_every_transport_that_can_carry_one() {
         let both = || server.log() + &caller.log();
         until(
             "the token is refused",
-            || !is_reached(here) && server.log().contains("the token is for another audience"),
+            || !is_reached(here) && server.log().contains("the JWT is for another audience"),
             both,
         );
         token(&world, "reports.jwt", &["--subject", "reports", "--audience", "db"]);
@@ -212,20 +212,20 @@ fn tokens_without_a_safe_place_are_refused_at_the_start() {
         let said = world.run(&["config", "check", "wrong.yaml"]);
         assert!(said.code != 0 && said.stderr.contains(expected), "{expected}: {}", said.stderr);
     };
-    check(&listener("tcp", 1, 2), "no place for a token");
+    check(&listener("tcp", 1, 2), "cannot carry a bearer token");
     check(
         &listener("h2", 1, 2).replace("    bearer:", "    tls: {mtls: true, ca: c/ca.crt}\n    bearer:"),
         "instead of a certificate",
     );
-    check(&peer("tcp", 1, 2), "no place for a token");
+    check(&peer("tcp", 1, 2), "cannot carry a bearer token");
     check(
         &peer("h2", 1, 2)
             .replace("id: by-name", &format!("id: {}", "a".repeat(64)))
             .replace("strict: true", "strict: false"),
-        "only shown to a verified peer",
+        "only sent to a verified peer",
     );
     let without = listener("h2", 1, 2).replace("    bearer: {keys: keys, issuer: login, audience: db}\n", "");
-    check(&without, "accepts no tokens");
+    check(&without, "accepts no bearer tokens");
 }
 
 #[test]

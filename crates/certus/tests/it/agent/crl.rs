@@ -136,7 +136,7 @@ fn a_revocation_cuts_and_refuses_on_every_transport_and_on_both_sides() {
 
     revoke(&world, "srv");
     wait_until_cut(kept, &of_ann, &ann);
-    server.wait_for_log("the own certificate CN=srv is revoked");
+    server.wait_for_log("this node's certificate CN=srv is revoked");
 }
 
 #[test]
@@ -153,14 +153,14 @@ fn i9_an_older_damaged_or_foreign_list_never_replaces_the_last_good_one() {
     let (_bob, of_bob) = listeners.call(&world, "bob", "by-name", "");
     let read = |file: &str| fs::read(world.path(file)).unwrap();
     for (bytes, logged) in [
-        (older, "older than the one in force"),
+        (older, "older than the one in use"),
         (good[..good.len() - 80].to_vec(), "CT-1203"),
-        (read("other.crl"), "another CA issued the revocation list"),
-        (read("pki/ca.crl"), "is gone: the last one stays in force"),
+        (read("other.crl"), "another CA issued the CRL"),
+        (read("pki/ca.crl"), "is gone: the last one still applies"),
     ] {
         replace(&world, &bytes);
         server.wait_for_log(logged);
-        wait_for_warning(&world, if logged == "CT-1203" { "lists stay in force" } else { logged });
+        wait_for_warning(&world, if logged == "CT-1203" { "CRLs stay in force" } else { logged });
         assert!(is_reached(of_ann[0]) && !is_reached(of_bob[0]), "{logged}\n{}", server.log());
     }
 }
@@ -240,11 +240,11 @@ fn i9_no_reload_loses_the_lists_in_force() {
     holds();
 
     replace(&world, &older);
-    wait_for_warning(&world, "older than the one in force");
+    wait_for_warning(&world, "older than the one in use");
     world.write("srv.yaml", &accepting);
     server.signal(Signal::HUP);
     let is_refused = || {
-        assert!(ready(&world).contains("older than the one in force"), "the warning stays during the reload");
+        assert!(ready(&world).contains("older than the one in use"), "the warning stays during the reload");
         server.log().contains("keeping the old one")
     };
     until("the reload is refused", is_refused, || server.log());
@@ -345,9 +345,9 @@ fn config_check_warns_only_where_peers_lack_a_list() {
         world.write("a.yaml", &format!("{text}peers: [{{{peer}, tls: {{ca: {ca}}}}}]"));
         world.run(&["config", "check", "a.yaml"]).ok()
     };
-    check("pki/ca.crl", "pki/ca.crt").says("no revocation list of the own issuer CN=Certus CA issuer");
+    check("pki/ca.crl", "pki/ca.crt").says("no CRL of this node's CA CN=Certus CA issuer");
     let foreign = check("all.crl", "other/ca.crt");
-    for text in ["no revocation list is of a known CA", "peer db", "`crl: off`"] {
+    for text in ["no CRL is from a known CA", "peer db", "`crl: off`"] {
         foreign.says(text);
     }
     assert!(!check("all.crl", "db.crt").stderr.contains("CT-1209"));
@@ -410,8 +410,8 @@ fn lists_of_openssl_may_be_large_and_revoke_an_issuer() {
     let (_ann, of_ann) = listeners.call(&world, "ann", "by-name", "");
     let (_bob, of_bob) = listeners.call(&world, "bob", "by-name", "");
     assert!(!is_reached(of_ann[0]));
-    server.wait_for_log("there is no revocation list of CN=");
-    wait_for_warning(&world, "there is no revocation list of the own issuer");
+    server.wait_for_log("there is no CRL of CN=");
+    wait_for_warning(&world, "there is no CRL of this node's CA");
 
     let serials = (0..100_000).map(|number| format!("1{number:015X}")).chain([serial("bob.crt")]);
     let large = list_of_openssl(&world, "intermediate", &serials.collect::<Vec<_>>(), "");
@@ -422,7 +422,7 @@ fn lists_of_openssl_may_be_large_and_revoke_an_issuer() {
     let streams = live(&of_ann);
     replace(&world, &[list_of_openssl(&world, "ca", &[serial("pki/intermediate.crt")], ""), large].concat());
     wait_until_cut(streams, &of_ann, &server);
-    server.wait_for_log("the own issuer CN=Certus CA issuer is revoked");
+    server.wait_for_log("this node's intermediate CA CN=Certus CA issuer is revoked");
 
     let part = "crl_extensions=part\n[part]\nissuingDistributionPoint=critical,onlyuser:TRUE\n";
     replace(&world, &list_of_openssl(&world, "ca", &[], part));

@@ -126,7 +126,7 @@ fn an_agents_own_certificates_are_reloaded_and_shadowed() {
     one.wait_for_log("was reloaded");
     assert!(!answers(&mut live), "{}", one.log());
     assert!(!is_reached(here), "{}", one.log());
-    one.wait_for_log("cut a live connection");
+    one.wait_for_log("terminated a live connection");
     let said = world.run(&["node", "failures", "--data-dir", "b"]).ok().stdout;
     assert!(said.contains("\n      hint        "), "{said}");
     two.wait_for_log(" hint=");

@@ -83,7 +83,7 @@ fn a_revoked_intermediate_needs_a_new_list_of_the_root() {
     world.run(&["cert", "revoke", "pki/intermediate.crt", "--ca", "pki"]).ok();
     world.run(&["cert", "issue", "--role", "client", "eve", "--ca", "pki"]).failed(1, "CT-1105");
     let said = world.run(&CRL);
-    assert!(said.code == 3 && said.stderr.contains("not on its list"), "{}", said.stderr);
+    assert!(said.code == 3 && said.stderr.contains("not on its CRL"), "{}", said.stderr);
     world.run(&["ca", "add-issuer", "--ca", "pki", "--ca-key", "ca.key"]).ok();
     world.run(&["cert", "renew", "ann", "--ca", "pki"]).ok();
     world.run(&CRL).ok();

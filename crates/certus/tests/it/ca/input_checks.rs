@@ -88,7 +88,7 @@ fn a_server_request_gets_at_least_its_common_name() {
     sign(&["--role", "server", "--allow-name", "*.example.org"]).failed(1, "CT-1212");
     // An agent needs no name, and the request's common name alone does not add one.
     let said = sign(&["--role", "agent"]).ok().stderr;
-    assert!(said.contains("has no name"), "{said}");
+    assert!(said.contains("has no SAN"), "{said}");
     assert_eq!(names(&world, "r.crt"), serde_json::json!([]));
     sign(&["--role", "agent", "--cn", "web-1"]).ok();
     assert_eq!(names(&world, "r.crt"), serde_json::json!(["web-1"]));

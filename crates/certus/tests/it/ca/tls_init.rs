@@ -27,7 +27,7 @@ fn the_files_have_the_documented_names_and_keys_are_private() {
         "2  copy certs/host-a/server.* to host-a, certs/host-b/server.* to host-b",
         "3  copy certs/client/client.* to the machine you work from",
         "4  configure TLS on each, with client certificates required",
-        "5  restart the service on each host",
+        "5  restart the application on each host",
         "keep certs/ca.key offline; it is only needed to make more certificates",
     ] {
         assert!(said.stdout.contains(step), "{step}\n{}", said.stdout);

@@ -246,7 +246,7 @@ fn overdue_revocation_lists_are_reported() {
     world.run(&["cert", "issue", "--role", "server", "web", "--ca", "pki"]).ok();
     world.run(&["cert", "revoke", "web", "--ca", "pki"]).ok();
     let status = || world.run(&["ca", "status", "--ca", "pki"]).ok().stdout;
-    assert!(status().contains("1 certificate revoked and not on a list yet"), "{}", status());
+    assert!(status().contains("1 certificate revoked and not on a CRL yet"), "{}", status());
     let said = world.run(&["ca", "crl", "--ca", "pki"]).ok().stdout;
     assert!(said.contains("17 3 * * *  certus ca crl --ca /"), "{said}");
     world.run(&["cert", "check", "--ca", "pki"]).ok();

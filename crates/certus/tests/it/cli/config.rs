@@ -158,7 +158,7 @@ fn the_published_file_is_shown() {
     world.write("worker.yaml", &format!("id: web-1\nmanagers: ['a:1']\n{publish}\n"));
     let check = ["config", "check", "--no-files", "worker.yaml"];
     let said = world.run(&check).ok().stdout;
-    assert!(said.contains("publish   revocation lists in lists.crl, then runs: nginx -s reload"), "{said}");
+    assert!(said.contains("publish   CRLs in lists.crl, then runs: nginx -s reload"), "{said}");
     let said = world.run(&[&check[..], &["--json"]].concat()).ok().json();
     assert_eq!(said["publish"], serde_json::json!({"crl": "lists.crl", "then": "nginx -s reload"}));
 }

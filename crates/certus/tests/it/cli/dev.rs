@@ -51,9 +51,9 @@ fn dev_runs_until_it_is_stopped_and_leaves_no_files() {
     let listed = world.run(&["--home", &home, "cert", "list"]).ok().stdout;
     assert!(listed.contains("web-1") && listed.contains("web-2"), "{listed}");
     let revoked = world.run(&["--home", &home, "cert", "revoke", "web-2", "--wait"]).ok().stdout;
-    assert!(revoked.contains("enforced  1 of 1"), "{revoked}");
+    assert!(revoked.contains("enforced  by 1 of 1"), "{revoked}");
     assert!(!greets(&mut stream), "a revoked node still gets through");
-    dev.wait_for_log("this node was removed from the cluster");
+    dev.wait_for_log("this node was revoked, or removed from the cluster");
     until("the map shows the revocation", || rows()[0]["state"] == "revoked", || rows().to_string());
     assert!(!dev.log().contains("no manager could be reached"), "the manager runs: {}", dev.log());
 

@@ -47,7 +47,7 @@ fn usage_errors_have_hints() {
         &["token", "create", "--role", "manager"],
         2,
         "",
-        "error CT-5101: a token for a manager needs the manager's id
+        "error CT-5101: a join token for a manager needs the manager's id
   expected    --id ID
   actual      none
   hint        run `certus token create --role manager --id m2`
@@ -124,8 +124,8 @@ fn a_missing_identity_has_a_hint() {
         "error CT-5104: this user has no identity for a cluster
   expected    an identity in DIR/home/certs/cli
   actual      none
-  otherwise   --ca DIR selects a CA in files
-  hint        --home DIR, if it is in another directory; certus login gets one that an operator approves, certus cluster init makes one with a new cluster
+  otherwise   --ca DIR selects a file-based CA
+  hint        if the identity is in another directory, add --home DIR. To get one that an operator approves: certus login. To create a new cluster with one: certus cluster init
 ",
     );
     let said = world.run(&["cert", "list", "--json"]);

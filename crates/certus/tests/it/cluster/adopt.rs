@@ -79,13 +79,13 @@ fn certificates_and_clients_of_a_ca_in_files_go_on_in_a_cluster() {
     assert!(!is_answered(&world, at, "eve.test"), "what was revoked in files is revoked in the cluster");
     world.shell("cp -a certs later").ok();
     let said = world.line("cert revoke ann.test --ca later").ok();
-    assert!(said.stderr.contains("revoke there too"), "{}", said.stderr);
+    assert!(said.stderr.contains("Repeat each revocation in the cluster"), "{}", said.stderr);
     // No node is called like this, and the cluster's own commands need an identity.
     let listed = world.run(&["cert", "list", "--adopted"]).ok().stdout;
     assert!(listed.contains("dns:ann.test") && listed.contains("3 certificates"), "{listed}");
     world.run(&["cert", "info", "ann.test"]).failed(1, "CT-2203");
     let said = world.run(&["cert", "revoke", "ann.test", "--wait"]).ok().stdout;
-    assert!(said.contains("enforced  1 of 1"), "{said}");
+    assert!(said.contains("enforced  by 1 of 1"), "{said}");
     assert!(!is_answered(&world, at, "ann.test") && is_answered(&world, at, "bob.test"), "{}", node.log());
 
     // The next root of the cluster changes nothing for them.
@@ -93,11 +93,11 @@ fn certificates_and_clients_of_a_ca_in_files_go_on_in_a_cluster() {
     world.run(&["cluster", "root", "rotate", "--finish"]).ok();
     assert!(is_answered(&world, at, "bob.test"), "{}", node.log());
     let status = world.run(&["cluster", "status"]).ok().stdout;
-    assert!(status.contains("adopted CA") && status.contains("CN=Old Mesh"), "{status}");
+    assert!(status.contains("\nimported ") && status.contains("CN=Old Mesh"), "{status}");
 
     world.run(&["cluster", "root", "distrust-adopted"]).failed(2, "CT-5101");
     let said = world.run(&["cluster", "root", "distrust-adopted", "--yes"]).ok().stdout;
-    assert!(said.contains("enforced  1 of 1") && said.contains("still signs"), "{said}");
+    assert!(said.contains("enforced  by 1 of 1") && said.contains("still signs"), "{said}");
     assert!(!is_answered(&world, at, "bob.test"), "{}", node.log());
     world.run(&["cluster", "root", "distrust-adopted", "--yes"]).failed(1, "CT-4126");
     let audit = world.run(&["cluster", "audit"]).ok().stdout;
@@ -205,7 +205,7 @@ fn a_name_of_both_a_worker_and_an_adopted_certificate_is_refused() {
     manager.ready(&world.path("m1"));
     let _worker = worker(&world, port());
     let said = world.run(&["cert", "revoke", "web-1"]).failed(1, "CT-2203").stderr;
-    assert!(said.contains("worker/web-1") && said.contains("adopted CA"), "{said}");
+    assert!(said.contains("worker/web-1") && said.contains("imported CA"), "{said}");
     world.run(&["node", "remove", "web-1", "--yes"]).ok();
     world.run(&["cert", "revoke", "web-1"]).ok();
     let listed = world.run(&["cert", "list", "--adopted", "--json"]).ok().json();
@@ -247,7 +247,7 @@ fn an_imported_ca_keeps_revocations_that_only_a_list_names() {
     world.run(&["cert", "revoke", "certs/eve.test.crt", "--wait"]).ok();
     assert!(!is_answered(&world, at, "eve.test"), "{}", node.log());
     let said = world.run(&["cert", "issue", "--role", "agent", "late.test", "--ca", "pki"]).ok().stderr;
-    assert!(said.contains("a cluster has adopted this CA"), "{said}");
+    assert!(said.contains("a cluster has imported this CA"), "{said}");
     world.run(&["cert", "revoke", "pki/agent/late.test.crt"]).failed(1, "CT-2203");
     assert_eq!((node.end(), manager.end()), (0, 0));
 }

@@ -72,7 +72,7 @@ fn entries_that_were_changed_or_deleted_on_the_disk_are_named() {
         record[17] ^= 1;
         records.insert(&key[..], &record[..]).unwrap();
     });
-    let changed = format!("entry {last} does not fit to the one before it: the log was changed");
+    let changed = format!("entry {last} does not link to the entry before it: the log was changed");
     assert_eq!(finding(&world), changed);
 
     edit(&world, |records| {

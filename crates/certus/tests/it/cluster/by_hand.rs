@@ -47,7 +47,7 @@ fn an_appliance_gets_a_year_for_its_rsa_request_without_names() {
 
     let listed = run(&world, "cert list").ok().stdout;
     assert!(
-        listed.lines().any(|line| line.starts_with("ilo.internal") && line.contains("by hand")),
+        listed.lines().any(|line| line.starts_with("ilo.internal") && line.contains("manually")),
         "{listed}"
     );
     run(&world, "cert rotate ilo.internal").failed(2, "CT-5101");
@@ -67,7 +67,7 @@ fn the_status_warns_a_week_ahead_of_a_short_certificate_that_is_not_overdue_yet(
     let _manager = world.manager();
     run(&world, "cert issue --cluster --role client app_user --lifetime 5d").ok();
     let said = run(&world, "cluster status").ok().stdout + &run(&world, "cert info app_user").ok().stdout;
-    assert!(said.contains("by hand    app_user   expires in ") && !said.contains("overdue"), "{said}");
+    assert!(said.contains("manual     app_user   expires in ") && !said.contains("\noverdue"), "{said}");
 }
 
 #[test]
@@ -78,10 +78,10 @@ fn the_status_warns_in_the_last_third_until_the_certificate_is_issued_again() {
     run(&world, &format!("{issue} --lifetime 20d")).ok();
     assert_eq!(mode(&world.path("users/app_user.key")), 0o600);
     let fresh = run(&world, "cluster status").ok().stdout + &run(&world, "cert info app_user").ok().stdout;
-    assert!(!fresh.contains("by hand    app_user") && !fresh.contains("overdue"), "{fresh}");
+    assert!(!fresh.contains("manual     app_user") && !fresh.contains("\noverdue"), "{fresh}");
     world.advance_clock("14d");
     let status = run(&world, "cluster status").ok().stdout;
-    assert!(status.contains("by hand    app_user   expires in "), "{status}");
+    assert!(status.contains("manual     app_user   expires in "), "{status}");
     let doctor = run(&world, "doctor").stdout;
     assert!(doctor.contains("CT-3328: the certificate of app_user"), "{doctor}");
     // The manager counts at its start, and then rarely.
@@ -117,7 +117,7 @@ fn what_a_cluster_cannot_sign_is_refused_with_the_reason() {
     run(world, "cluster set --leaf-lifetime 1d --operator-lifetime 1d --issuer-lifetime 30d").ok();
     for (options, exit, reason) in [
         ("--lifetime 2y", 1, "at most 366d"),
-        ("--lifetime 100d", 1, "would outlive the issuer"),
+        ("--lifetime 100d", 1, "would outlive the intermediate CA"),
         ("--san uri:spiffe://prod/worker/web-1", 1, "only DNS names, IP addresses and e-mail addresses"),
         ("--ca certs", 2, "two CAs"),
     ] {
@@ -137,7 +137,7 @@ fn a_lesser_grant_is_refused_and_the_audit_log_says_so() {
         world.write("token", &token);
         run(&world, &format!("--home {grant} login {} --token-file token", login_url(&world))).ok();
         let refused = run(&world, &format!("--home {grant} cert issue --cluster --role client postgres"));
-        assert!(refused.code == 1 && refused.stderr.contains("grant"), "{}", refused.stderr);
+        assert!(refused.code == 1 && refused.stderr.contains("permission level"), "{}", refused.stderr);
         let audit = run(&world, "cluster audit").ok().stdout;
         assert!(audit.lines().any(|line| line.contains(grant) && line.contains("Sign")), "{audit}");
     }

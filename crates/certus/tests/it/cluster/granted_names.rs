@@ -231,8 +231,8 @@ fn commands_and_the_status_say_what_a_worker_has_lost() {
 
     let set = format!("token set {}", token["id"].as_str().unwrap());
     let said = world.line(&format!("{set} --remove-san old")).ok().stderr;
-    assert!(said.contains("revoked 1 certificate with a removed name: old on db-1"), "{said}");
-    assert!(said.contains("other programs: refuse the revoked certificates"), "{said}");
+    assert!(said.contains("revoked 1 certificate with a removed SAN: old on db-1"), "{said}");
+    assert!(said.contains("CRLs or OCSP will refuse the revoked certificates"), "{said}");
     let names_program = || status().contains("remove it from `certificates`");
     until("the status names the program", names_program, status);
     assert!(!status().contains("workload allow") && !status().contains("--san"), "{}", status());
@@ -241,6 +241,6 @@ fn commands_and_the_status_say_what_a_worker_has_lost() {
 
     for command in ["cert revoke worker/db-1 --dry-run", "node remove db-1 --yes"] {
         let said = world.line(command).ok().stdout;
-        assert!(said.contains("no further lists or roots") && said.contains("stop the programs"), "{said}");
+        assert!(said.contains("no more CRLs or roots") && said.contains("stop the applications"), "{said}");
     }
 }

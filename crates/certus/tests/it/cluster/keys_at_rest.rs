@@ -325,7 +325,7 @@ fn issuing_continues_while_the_root_is_offline_and_an_alert_comes_in_time() {
     assert_eq!(status()["root_alert"].as_str(), None);
     // The issuer is due after 20 hours, and the alert after 30.
     world.advance_clock("1170m");
-    let rolled = || manager.log().contains("a new issuer signs");
+    let rolled = || manager.log().contains("a new intermediate CA signs");
     until("the issuer that was signed ahead takes over", rolled, || manager.log());
     rotate(&world, &worker, "web-1");
     manager.wait_for_log("CT-4124");
@@ -340,10 +340,10 @@ fn issuing_continues_while_the_root_is_offline_and_an_alert_comes_in_time() {
     let mut command = world.command(&["cluster", "root", "bring-online", "root.key", "--data-dir", "m1"]);
     command.env("CERTUS_PASSPHRASE", "battery staple");
     world.run_with(command, "").failed(1, "CT-1207");
-    let ahead = manager.log().matches("an issuer is signed ahead").count();
+    let ahead = manager.log().matches("an intermediate CA was signed in advance").count();
     let brought = root("bring-online", "root.key", &["--json"]).ok().json();
     assert_eq!((&brought["offline"], &brought["root_key_hash"]), (&false.into(), &taken["root_key_hash"]));
-    assert_eq!(manager.log().matches("an issuer is signed ahead").count(), ahead + 1);
+    assert_eq!(manager.log().matches("an intermediate CA was signed in advance").count(), ahead + 1);
     root("bring-online", "root.key", &[]).failed(1, "CT-4123");
     let after = status();
     assert_eq!((&after["root_offline"], after["root_alert"].as_str()), (&false.into(), None));

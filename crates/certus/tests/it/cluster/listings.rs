@@ -106,7 +106,7 @@ fn certificates_and_nodes_are_filtered_sorted_and_paged() {
     assert!(said.contains("another order"), "{said}");
     world.run(&["cert", "list", "--after", "nonsense"]).failed(2, "CT-5101");
     let words = world.run(&["cert", "list", "--limit", "2"]).ok().stdout;
-    assert!(words.starts_with("NODE") && words.contains("\n2 of 6\nmore      --after e-"), "{words}");
+    assert!(words.starts_with("NAME") && words.contains("\n2 of 6\nmore      --after e-"), "{words}");
 
     assert_eq!(nodes(&world, &["--offline"]), ["gone"]);
     assert_eq!(nodes(&world, &["--connected"]), ["db-1", "web-1", "web-10"]);
@@ -127,7 +127,7 @@ fn a_node_is_removed_with_its_certificates_but_a_manager_is_not() {
     let (node, _other) = (worker(&world, "web-2"), worker(&world, "web-1"));
     let shown = world.run(&["node", "info", "web-2"]).ok().stdout;
     for words in
-        ["  identity     spiffe://prod/worker/web-2\n", "with token ", "  connected    since ", ": ok"]
+        ["  identity     spiffe://prod/worker/web-2\n", "with join token ", "  connected    since ", ": ok"]
     {
         assert!(shown.contains(words), "{words}: {shown}");
     }
@@ -147,7 +147,7 @@ fn a_node_is_removed_with_its_certificates_but_a_manager_is_not() {
     let said = world.run(&["node", "remove", "web-2", "--yes", "--wait"]).ok().stdout;
     assert!(said.starts_with("removed   web-2   1 certificate revoked   revision "), "{said}");
     assert!(said.contains("certus token create --id web-2 --replace"), "{said}");
-    assert!(said.contains("enforced  1 of 1 connected node"), "{said}");
+    assert!(said.contains("enforced  by 1 of 1 connected node"), "{said}");
     assert_eq!(node.ended(), 1);
     let info = json(&world, &["node", "info", "web-2"]);
     assert_eq!((&info["revoked"], &info["reason"]), (&true.into(), &"cessation-of-operation".into()));

@@ -14,7 +14,7 @@ fn a_lost_operator_identity_is_replaced_on_the_managers_machine() {
     world.run(&["cluster", "status"]).failed(1, "CT-5104");
 
     let said = world.run(&["cluster", "operators", "create", "--data-dir", "m1", "--force"]).ok();
-    assert!(said.stdout.starts_with("operator  spiffe://prod/client/cli-"), "{}", said.stdout);
+    assert!(said.stdout.starts_with("created   spiffe://prod/client/cli-"), "{}", said.stdout);
     world.run(&["cluster", "status"]).ok();
     world.run(&["token", "create", "--role", "worker"]).ok();
     let lost = lost.to_str().unwrap();

@@ -106,7 +106,7 @@ fn nodes_of_lost_and_of_unknown_managers_serve_and_renew_after_one_approval() {
     world.run(&["cert", "rotate", "--data-dir", "srv"]).failed(1, "CT-2202");
     assert!(world.run(&["cluster", "status"]).ok().stdout.contains("certus approve --restored"));
     let said = world.run(&["approve", "--restored"]).failed(2, "CT-5101").stderr;
-    assert!(said.contains("which is not on record and retires"), "{said}");
+    assert!(said.contains("which is not in the database and will be retired"), "{said}");
     world.run(&["approve", "--restored", "--yes"]).ok();
     for id in ["srv", "cli"] {
         world.run(&["cert", "rotate", "--data-dir", id]).ok();
@@ -423,8 +423,12 @@ fn i10_a_distrusted_issuer_and_an_ended_root_stay_out_or_are_named() {
     world.line("cluster root rotate --finish --force --yes").ok();
     let _manager = lose(&world, manager, &[]);
     world.line("cluster operators create --data-dir m1 --force").ok();
-    let is_named =
-        || world.line("cluster status").stdout.contains("was ended after the backup, and is trusted again");
+    let is_named = || {
+        world
+            .line("cluster status")
+            .stdout
+            .contains("was removed from the trust bundle after the backup, and is trusted again")
+    };
     until("the status names the root", is_named, || db.log());
 }
 

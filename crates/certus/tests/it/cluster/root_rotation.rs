@@ -36,7 +36,7 @@ fn the_root_that_a_fourth_rotation_leaves_behind_is_named() {
     assert!(world.run(&["cluster", "status"]).stdout.contains(&first));
     let said = rotate(&[]);
     assert!(said.contains(&format!("only {first} refuse the cluster from now on")), "{said}");
-    assert!(said.contains(&format!("only one of these roots ({})", first.trim_matches('`'))), "{said}");
+    assert!(said.contains(&format!("only one of these roots: {}.", first.trim_matches('`'))), "{said}");
     assert!(!world.run(&["cluster", "status"]).stdout.contains(&first));
 
     world.token("undone", &[]);
@@ -67,7 +67,7 @@ fn programs_with_an_old_or_the_new_root_accept_a_node_throughout() {
     let accept = |files: &[&str]| all_accept(&world, &verifiers, at, files);
     let rotate = |more: &[&str]| {
         let said = world.run(&[&["cluster", "root", "rotate"][..], more].concat()).ok().stdout;
-        assert!(said.contains("enforced  1 of 1"), "{said}");
+        assert!(said.contains("enforced  by 1 of 1"), "{said}");
         said
     };
     let chain = || std::fs::read_to_string(world.path("web-1/certs/worker-web-1/node.crt")).unwrap();
@@ -136,7 +136,10 @@ fn programs_with_an_old_or_the_new_root_accept_a_node_throughout() {
     let said = world.run(&["cluster", "root", "rotate", "--compromised", "--yes", "--json"]).ok().json();
     assert_eq!((&said["step"], &said["enforcement"]["enforced"]), (&"compromised".into(), &1.into()));
     let next = said["next"].to_string();
-    assert!(next.contains("an intruder can deceive them: certus cluster bundle"), "{next}");
+    assert!(
+        next.contains("the attacker can present certificates that they accept: certus cluster bundle"),
+        "{next}"
+    );
     save_roots(&world, "last-bundle.pem", &["third.pem"], "last.pem");
     accept(&["last.pem"]);
     if has_program(OPENSSL.program) {
@@ -182,7 +185,7 @@ fn a_key_in_a_file_signs_the_next_root_and_is_never_sent() {
     assert!(!has(b"secret word"), "the passphrase was sent");
     // An undo would need that key.
     let said = world.run(&[&offline[..], &["--force"]].concat()).failed(1, "CT-4101").stderr;
-    assert!(said.contains("the only key of the former root"), "{said}");
+    assert!(said.contains("the only key of the previous root"), "{said}");
     assert_eq!(std::fs::read_to_string(world.path("root.key")).unwrap(), key);
     world.run(&["cluster", "root", "rotate", "--finish"]).ok();
     assert_eq!(manager.end(), 0);

@@ -159,6 +159,6 @@ fn a_directory_knows_that_it_is_adopted_although_its_root_is_offline() {
         .ok();
     for command in ["renew", "revoke"] {
         let said = world.line(&format!("cert {command} ann --ca pki")).ok().stderr;
-        assert!(said.contains("a cluster has adopted this CA"), "{said}");
+        assert!(said.contains("a cluster has imported this CA"), "{said}");
     }
 }

@@ -104,7 +104,7 @@ fn looks(world: &World) {
     let status = world.run(&["cluster", "status", "--json"]).ok().json();
     assert_eq!((status["cluster"].as_str(), status["nodes"].as_u64()), (Some("prod"), Some(4)));
     let listed = world.run(&["cert", "list"]).ok().stdout;
-    assert!(listed.starts_with("NODE"), "{listed}");
+    assert!(listed.starts_with("NAME"), "{listed}");
     for word in ["web-1", "web-2", "worker", "in 60 d", "ok", "4 certificates"] {
         assert!(listed.contains(word), "no {word} in\n{listed}");
     }
@@ -151,12 +151,15 @@ fn newest_serial(world: &World, node: &str) -> String {
 fn revokes(world: &World) {
     let said = world.run(&["cert", "revoke", "web-2", "--reason", "key-compromise", "--wait"]).ok().stdout;
     let lines: Vec<&str> = said.lines().collect();
-    assert!(lines[0].starts_with("revoked   web-2   1 certificate   revision "), "{said}");
-    assert!(lines[1].starts_with("enforced  1 of 1 connected node in "), "{said}");
+    assert_eq!(lines[0], "revoked   web-2   1 certificate");
+    assert!(lines[1].starts_with("enforced  by 1 of 1 connected node in "), "{said}");
     // There is no connection to cut if the revoked node learned of it first and closed it.
     let cut = lines[2..].iter().take_while(|line| !line.starts_with("effects   ")).collect::<Vec<_>>();
-    assert!(cut.iter().all(|line| line.starts_with("cut       ") && line.contains(" after ")), "{said}");
-    assert!(cut.iter().all(|line| line.ends_with("counting those to managers")), "{said}");
+    assert!(
+        cut.iter().all(|line| line.starts_with("          they terminated ") && line.contains(" after ")),
+        "{said}"
+    );
+    assert!(cut.iter().all(|line| line.ends_with("including those to managers")), "{said}");
     let all = world.run(&["cert", "list", "--all", "--node", "web-2", "--json"]).ok().json();
     assert_eq!(all["certificates"][0]["state"], "revoked");
     assert_eq!(all["certificates"][0]["reason"], "key-compromise");

@@ -69,7 +69,7 @@ fn an_answer_that_a_verifier_would_refuse_is_refused_with_what_to_ask_for() {
     for (extension, options, ask) in [
         ("basicConstraints=critical,CA:TRUE,pathlen:0", "", "path length of 1"),
         ("basicConstraints=CA:FALSE", "", "CA:TRUE"),
-        ("subjectKeyIdentifier=01020304", "", "key identifier of the request"),
+        ("subjectKeyIdentifier=01020304", "", "key identifier of the CSR"),
         ("", "-subj '/O=Company/CN=prod root'", "rotate --subject"),
         ("", "-subj '/CN=prod root'", "byte by byte"),
         ("extendedKeyUsage=serverAuth", "", "both serverAuth and clientAuth"),
@@ -158,7 +158,7 @@ fn an_answer_that_leaves_programs_behind_needs_a_confirmation() {
     sign(&world, CA, "");
     let refused = world.line(COMPLETE).failed(2, "CT-5101").stderr;
     assert!(
-        refused.contains("CN=Company with its former key") && !refused.contains("cluster bundle"),
+        refused.contains("CN=Company with its previous key") && !refused.contains("cluster bundle"),
         "{refused}"
     );
     assert!(world.line(&format!("{COMPLETE} --yes --json")).ok().stdout.contains("loses_root"));
@@ -281,7 +281,7 @@ fn only_what_every_ca_permits_is_called_permitted() {
     let signed = world.line(&format!("{COMPLETE} --allow-other-names --json")).ok();
     assert_eq!(signed.json()["company"]["permitted"], serde_json::json!(["dns:corp.test"]));
     assert!(
-        signed.stdout.contains("issue again the certificates by hand")
+        signed.stdout.contains("reissue the manually issued certificates")
             && signed.stdout.contains("permitted --san")
     );
     world.line(COMPLETE).ok();

@@ -64,7 +64,7 @@ fn only_the_signature_of_a_stolen_root_is_revoked_at_once_after_a_restore() {
     let _manager = restore(&world, manager);
     until("it is removed", || state(&world).is_null(), || web.log());
     let text = step(&world, "revoke-signatures").unwrap();
-    let (at_once, later) = text.split_once("and, once").unwrap();
+    let (at_once, later) = text.split_once("Then, once").unwrap();
     assert!(at_once.contains(&stolen) && later.contains(&replaced), "{text}");
 }
 

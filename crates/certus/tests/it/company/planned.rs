@@ -89,9 +89,15 @@ fn reports_name_the_programs_that_a_new_signature_leaves_behind() {
     assert!(!world.path("root.key").exists());
     answer(&world, CA, "");
     let signed = world.line(&format!("{COMPLETE} --yes")).ok().stdout;
-    assert!(signed.contains("only one of these roots (CN=prod root)"), "{signed}");
-    assert!(!signed.contains("--undo") && !signed.contains("other programs: not affected"), "{signed}");
-    assert!(!world.line("cluster root rotate --finish --force").ok().stdout.contains("go on with the file"));
+    assert!(signed.contains("only one of these roots: CN=prod root."), "{signed}");
+    assert!(!signed.contains("--undo") && !signed.contains("Applications will not be affected"), "{signed}");
+    assert!(
+        !world
+            .line("cluster root rotate --finish --force")
+            .ok()
+            .stdout
+            .contains("keep working with the roots")
+    );
 }
 
 #[test]
@@ -104,7 +110,9 @@ fn a_rotation_waits_for_the_company_beyond_the_former_signature() {
     have_signed(&world, CA, "-days 2");
     assert!(company_accepts_service(&world, "a.example.org"));
     world.line("cluster root rotate --overlap 1h").ok();
-    assert!(world.line("cluster status").stdout.contains("new issuers exceed the former path length"));
+    assert!(
+        world.line("cluster status").stdout.contains("new intermediate CAs exceed the previous path length")
+    );
     manager.end();
     world.shift_clock(3 * 86_400);
     let _manager = world.start("m1", "manager start --accept-clock");

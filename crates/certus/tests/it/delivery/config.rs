@@ -35,7 +35,7 @@ fn a_wrong_entry_is_refused_with_its_line() {
         ("{names: a, dir: a, mode: 0644}", "0600 or 0640"),
         ("{names: a, dir: a, lifetime: 5s}", "at least 10s"),
         ("{names: a, dir: a, also: [jks]}", "pem, pkcs12, truststore"),
-        ("{names: a, dir: a, password_file: p}", "no file here has a password"),
+        ("{names: a, dir: a, password_file: p}", "this entry writes no PKCS#12 file"),
         ("{names: a, dir: a, then_timeout: 1h}", "1s to 10m"),
         ("{names: a, dir: a, profile: client, check: {address: 'a:1'}}", "profile client"),
     ] {

@@ -265,7 +265,7 @@ fn a_rotation_waits_for_a_program_that_has_not_reloaded() {
     let before = text(&world, "a/tls.crt");
     world.run(&["cluster", "root", "rotate"]).ok();
     until("the worker has renewed", || text(&world, "a/tls.crt") != before, || node.log());
-    wait_for_status(&world, &["not replaced yet in the files of other programs at db-1"]);
+    wait_for_status(&world, &["not replaced yet in the files of applications at db-1"]);
     let finish = || world.run(&["cluster", "root", "rotate", "--finish", "--json"]).ok().json();
     assert_eq!(finish()["step"], "waiting");
     fs::remove_file(world.path("down")).unwrap();

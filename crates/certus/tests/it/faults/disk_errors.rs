@@ -202,7 +202,7 @@ fn goes_on(world: &World, worker: &Daemon, dir: &Path, system_says: &str) {
     let other = world.daemon(&[&other[..], &["--token-file", "other"]].concat());
     other.ready(&world.path("w2"));
     world.run(&["cert", "revoke", "web-2", "--wait"]).ok();
-    worker.wait_for_log("a change of trust is in force");
+    worker.wait_for_log("a trust update is in force");
 }
 
 /// I9: a node continues with a read-only disk. After the repair and a restart it works as before.

@@ -146,7 +146,7 @@ fn i9_a_worker_on_a_full_disk_renews_in_the_room_that_it_kept() {
     let other = world.daemon(&[&other[..], &["--token-file", "other"]].concat());
     other.ready(&world.path("w2"));
     world.run(&["cert", "revoke", "web-2", "--wait"]).ok();
-    worker.wait_for_log("a change of trust is in force");
+    worker.wait_for_log("a trust update is in force");
     assert_eq!((worker.end(), here.manager.end()), (0, 0));
 }
 
@@ -220,13 +220,13 @@ fn i10_a_revocation_that_cannot_be_stored_is_reported_and_stored_later() {
         other.ready(&world.path(id));
         let ballast = here.disk.fill();
         let said = world.run(&["cert", "revoke", id, "--wait"]).ok().stdout;
-        assert!(said.contains("unsaved   web-1: a change of trust is in force, but not stored"), "{said}");
+        assert!(said.contains("unsaved   web-1: a trust update is in force, but not stored"), "{said}");
         ballast
     };
     let status = || world.run(&["cluster", "status"]).ok().stdout;
 
     let ballast = revoke_on_full_disk("web-2");
-    assert!(status().contains("web-1: a change of trust is in force, but not stored"), "{}", status());
+    assert!(status().contains("web-1: a trust update is in force, but not stored"), "{}", status());
     assert!(ask(&here.dir, "/ready").contains("not stored"));
     assert_eq!(stored(), 0);
     fs::remove_file(ballast).unwrap();

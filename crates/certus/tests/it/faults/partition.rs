@@ -96,9 +96,9 @@ fn i9_a_cable_that_is_pulled_is_noticed_and_nothing_is_lost_when_it_is_back() {
     // Changes reach the connected nodes at once, and the others when they are back.
     run(&["cert", "revoke", "near"]).ok();
     assert_eq!(near.ended(), 1, "it was told, and ends");
-    assert!(!far.log().contains("a change of trust is in force"), "{}", far.log());
+    assert!(!far.log().contains("a trust update is in force"), "{}", far.log());
     cable.pulled(false);
-    far.wait_for_log("a change of trust is in force");
+    far.wait_for_log("a trust update is in force");
     let waited = run(&["cert", "revoke", "far", "--wait"]).ok();
     assert!(waited.stdout.contains("revoked"), "{}", waited.stdout);
     assert_eq!(far.ended(), 1);

@@ -32,7 +32,7 @@ fn a_backup_is_restored_without_the_token_of_the_issuers() {
         let lacks =
             |token| said.lines().filter(|line| line.starts_with("lacks") && line.contains(token)).count();
         assert_eq!((lacks("token=safe;object=root"), lacks("token=lost")), (1, 3), "{said}");
-        assert!(said.contains("the issuers' token, or else the root's key"), "{said}");
+        assert!(said.contains("the HSM of the intermediate CAs, or else the root's key"), "{said}");
     }
     assert!(
         world
@@ -158,7 +158,7 @@ fn a_restored_manager_serves_without_its_tokens_and_lists_when_they_are_back() {
     take_away(&world, "one");
     let said =
         world.line("cluster restore prod.backup --passphrase-file pass --data-dir m2 --issuer-key file").ok();
-    assert!(said.stderr.contains("issuers of the backup retire"), "{}", said.stderr);
+    assert!(said.stderr.contains("intermediate CAs of the backup are retired"), "{}", said.stderr);
     let manager = world.start("m2", "manager start");
     world.line("approve --restored --yes").ok();
     assert!(verifies(&world, "web.example.org.crt"));

@@ -74,7 +74,7 @@ fn each_mistake_has_its_own_error() {
         (uri("none", "a"), "token=safe;serial="),
         (uri("safe", "double"), "object=double;id=%02"),
         (uri("safe", "none"), "no such key"),
-        (other.clone(), "not the issuer's"),
+        (other.clone(), "does not match the CA's certificate"),
         (format!("{other}&module-path=none.so"), "cannot be found"),
         (format!("{other}&module-path=pin"), "not a library"),
         (format!("{other}&module-path=open.so"), "another user can replace"),
@@ -158,7 +158,7 @@ fn a_lost_key_stops_only_its_own_list_and_an_adoption_names_its_places() {
     world.line("cluster init --name prod --data-dir m1 --no-start --from-ca c").failed(2, "CT-5101");
     let reused = format!("--from-ca c --issuer-key file --root-key {}", uri("safe", "root"));
     let said = world.line(&format!("cluster init --name prod --data-dir m1 --no-start {reused}"));
-    assert!(said.code != 0 && said.stderr.contains("belongs to the adopted CA"), "{}", said.stderr);
+    assert!(said.code != 0 && said.stderr.contains("belongs to the imported CA"), "{}", said.stderr);
 }
 
 #[test]

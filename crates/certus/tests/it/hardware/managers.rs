@@ -125,7 +125,7 @@ fn the_lists_of_a_former_token_stop_and_go_on_with_it() {
         };
         until("the status says that the token is away", is_frozen, || manager.log());
         let said = world.line(&format!("cert revoke {name}.example.org.crt"));
-        assert!((said.stdout + &said.stderr).contains("cannot grow"));
+        assert!((said.stdout + &said.stderr).contains("CRL cannot be updated"));
         let is_alerted = || status(&world)["keys"][0]["fault"].to_string().contains("lacks a revocation");
         until("the status has an alert", is_alerted, || manager.log());
         until("the manager serves", || ask(&world.path("m1"), "/ready").contains("200"), || manager.log());

@@ -157,7 +157,7 @@ fn a_killed_manager_starts_with_a_certificate_of_an_issuer_that_only_its_log_kno
     group.world.shell("cp -a m1/manager older").ok();
     group.start("m1");
     group.world.line("cluster set --key-type p384").ok();
-    group.daemon("m1").wait_for_log("a new issuer signs");
+    group.daemon("m1").wait_for_log("a new intermediate CA signs");
     group.world.line("cert rotate --node m1").ok();
     group.daemon("m1").wait_for_log("the manager renewed its own certificate");
     group.kill("m1");

@@ -35,7 +35,7 @@ fn managers_with_expired_certificates_continue_one_or_all() {
     until("its certificate has ended", || system_clock()() > end, || format!("{one}: {end}"));
     group.start(&one);
     group.voters(3);
-    assert!(group.daemon(&one).log().contains("waits for a majority"), "{}", group.logs());
+    assert!(group.daemon(&one).log().contains("waits for a quorum"), "{}", group.logs());
     let others = group.places.iter().filter(|place| place.id != one);
     let heard = others.filter(|place| {
         place.daemon.as_ref().unwrap().log().contains("accepted an expired certificate by its recorded key")
@@ -49,7 +49,7 @@ fn managers_with_expired_certificates_continue_one_or_all() {
     }
     group.world.advance_clock("61m");
     group.start_with("m1", &[]);
-    let alone = || group.daemon("m1").log().contains("waits for a majority");
+    let alone = || group.daemon("m1").log().contains("waits for a quorum");
     until("the first one waits", alone, || group.logs());
     group.start_with("m2", &[]);
     group.start_with("m3", &[]);

@@ -216,8 +216,12 @@ impl Stage {
                 self.rotate();
                 let undo = ["cluster", "root", "rotate", "--undo"];
                 // The public port renews after a rotation, which would make the dry run differ from the command.
-                let plan = || self.group.world.run(&[&undo[..], &["--dry-run"]].concat()).ok().stdout;
-                until("the port has renewed", || !plan().contains("public ports: not affected"), plan);
+                let plan =
+                    || self.group.world.run(&[&undo[..], &["--dry-run", "--json"]].concat()).ok().json();
+                let is_old =
+                    |effect: &Value| effect["subject"] == "manager_port" && effect["outcome"] == "unchanged";
+                let has_renewed = || !plan()["effects"].as_array().unwrap().iter().any(is_old);
+                until("the port has renewed", has_renewed, || plan().to_string());
                 self.until_programs_have_renewed();
                 self.reported(&undo);
                 self.is_rotating = false;

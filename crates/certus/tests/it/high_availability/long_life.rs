@@ -111,7 +111,7 @@ fn pass_year(group: &Group, sleepers: &mut Sleepers<'_>) {
         // This also keeps the operator's certificate valid.
         let status = group.world.run(&["cluster", "status", "--json"]);
         let finished = status.code == 0 && status.json()["roots"].as_array().unwrap().len() == 1;
-        let has_aged = |id: &str| group.daemon(id).log().contains("a new issuer signs");
+        let has_aged = |id: &str| group.daemon(id).log().contains("a new intermediate CA signs");
         if finished && group.places.iter().all(|place| has_aged(&place.id)) {
             return;
         }

@@ -41,7 +41,7 @@ fn a_new_root_waits_for_a_failing_reload_across_a_restart() {
     assert_eq!(group.world.line("cluster root rotate --timeout 2s --json").json()["held"], true);
     assert_eq!(group.world.line("cluster root rotate --finish --json").ok().json()["step"], "waiting");
     let forced = group.world.line("cluster root rotate --finish --force --dry-run").ok().stdout;
-    assert!(forced.contains("a program on edge)"), "{forced}");
+    assert!(forced.contains("an application on edge)"), "{forced}");
     group.kill("m1");
     group.start("m1");
     let world = &group.world;
@@ -65,12 +65,13 @@ fn a_worker_that_is_off_is_named_and_holds_up_only_the_end_of_a_rotation() {
     gateway.edge.take().unwrap().end();
     let program = "edge.internal on edge in edge-tls";
     let plan = || world.line("cluster root rotate --dry-run").ok().stdout;
-    until("a dry run names it", || plan().contains(&format!("its list ({program})")), plan);
+    until("a dry run names it", || plan().contains(&format!("the CRL of a new CA ({program})")), plan);
     let set = world.line("cluster set --key-type p384").ok();
     assert!(set.stderr.contains(program), "{}", set.stderr);
     let rotated = world.line("cluster root rotate --timeout 60s").ok().stdout;
     assert!(
-        rotated.contains("signs from now on") && rotated.contains(&format!("its list ({program})")),
+        rotated.contains("signs from now on")
+            && rotated.contains(&format!("the CRL of a new CA ({program})")),
         "{rotated}"
     );
     world.line("cluster root rotate --finish").ok();
@@ -125,12 +126,12 @@ fn a_removed_manager_leaves_a_list_that_outlives_its_certificates_by_hand() {
     at("m2", "cert issue --cluster --role client bob");
     at("m2", "cluster crl");
     at("m2", "cert issue --cluster --role client ann --lifetime 365d");
-    assert!(at("m1", "manager remove m2 --yes").stdout.contains("issue each again"));
+    assert!(at("m1", "manager remove m2 --yes").stdout.contains("replace each manually issued certificate"));
     world.write("all.crl", &at("m1", "cluster crl").stdout);
     world.write("ca.crt", &at("m1", "cluster bundle").stdout);
     let late = certus_node::system_clock()().secs() + 360 * 86_400;
     world.shell(&format!("openssl verify -attime {late} -crl_check_all -trusted ca.crt -CRLfile all.crl -untrusted ann.crt ann.crt")).ok();
-    assert!(at("m1", "cluster status").stdout.contains("ann   is below a retiring issuer"));
+    assert!(at("m1", "cluster status").stdout.contains("ann   is below a retiring intermediate CA"));
 }
 
 #[test]
@@ -172,7 +173,7 @@ fn the_removal_of_an_absent_manager_names_the_revocations_that_it_has_not_listed
     let revoke = || group.world.line(&format!("{m1} cert revoke ann"));
     until("it is revoked", || revoke().code == 0, || group.logs());
     let plan = || group.world.line(&format!("{m1} manager remove m2 --dry-run")).stdout;
-    let named = format!("has not listed them ({})", issued["made"][0]["serial"].as_str().unwrap());
+    let named = format!("has not added them to its CRL ({})", issued["made"][0]["serial"].as_str().unwrap());
     until("the dry run names it", || plan().contains(&named), plan);
 }
 
@@ -185,7 +186,11 @@ fn the_removal_of_a_manager_names_the_programs_of_a_worker_that_is_off() {
     let mut gateway = Gateway::start(&group, "true");
     gateway.edge.take().unwrap().end();
     let plan = || group.world.line("manager remove m2 --dry-run").ok().stdout;
-    until("a dry run names it", || plan().contains("its list (edge.internal on edge in edge-tls)"), plan);
+    until(
+        "a dry run names it",
+        || plan().contains("the CRL of a new CA (edge.internal on edge in edge-tls)"),
+        plan,
+    );
 }
 
 #[test]

@@ -144,10 +144,7 @@ fn commands_pass_over_an_isolated_manager(group: &Group) {
         assert_eq!(said.stderr.contains("may be outdated"), !is_current, "{}", said.stderr);
     }
     let said = run("doctor", &all).stdout;
-    assert!(
-        said.contains("quorum") && !said.contains("no majority") && !said.contains("no leader"),
-        "{said}"
-    );
+    assert!(said.contains("quorum") && !said.contains("no quorum") && !said.contains("no leader"), "{said}");
     run("cluster root rotate --dry-run", &all).ok();
     // Its call is never repeated after an unknown outcome.
     run("block add web-1 --yes", &all).ok();

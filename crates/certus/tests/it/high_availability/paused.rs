@@ -67,7 +67,7 @@ fn i10_without_a_majority_only_a_named_operator_reads_and_only_in_that_outage() 
     let list = |group: &Group| group.world.line(&format!("token list --home ann --manager {managers}"));
     let allow =
         |group: &Group, words: &str| group.world.line(&format!("manager allow-reads {words} --data-dir m2"));
-    assert!(allow(&group, "ann").stderr.contains("has a majority"));
+    assert!(allow(&group, "ann").stderr.contains("has a quorum"));
     group.kill("m3");
     group.kill("m4");
     assert!(list(&group).failed(1, "CT-3305").stderr.contains("certus manager allow-reads ann"));
@@ -84,9 +84,9 @@ fn i10_without_a_majority_only_a_named_operator_reads_and_only_in_that_outage() 
     until("her time is over", || list(&group).stderr.contains("CT-3305"), || group.logs());
 
     allow(&group, "ann").ok();
-    group.daemon("m2").wait_for_log("no contact with a majority");
+    group.daemon("m2").wait_for_log("no contact with a quorum");
     group.start("m3");
-    group.daemon("m2").wait_for_log("in contact with a majority of the managers again");
+    group.daemon("m2").wait_for_log("in contact with a quorum of the managers again");
     group.kill("m3");
     list(&group).failed(1, "CT-3305");
 }

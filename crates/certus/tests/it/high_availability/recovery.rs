@@ -156,7 +156,7 @@ fn i10_a_revocation_at_the_end_of_the_log_holds_without_a_majority_and_in_the_ba
     group.kill(left);
     std::fs::remove_dir_all(group.world.path(left)).unwrap();
     let said = group.world.line(&format!("cluster restore b --data-dir {left} --passphrase-file pass")).ok();
-    assert!(said.stdout.contains("made without a majority"), "{}", said.stdout);
+    assert!(said.stdout.contains("made without a quorum"), "{}", said.stdout);
     group.start(left);
     assert_eq!(group.world.line(&format!("node info ann --json {at_left}")).ok().json()["revoked"], true);
     assert!(
@@ -228,7 +228,7 @@ fn a_restore_claims_no_knowledge_of_the_time_without_a_majority() {
     group.kill("m2");
     let lost_at = now();
     // Until then, the worker gets heartbeats.
-    group.daemon("m1").wait_for_log("no contact with a majority");
+    group.daemon("m1").wait_for_log("no contact with a quorum");
     group.kill("m1");
     std::fs::remove_dir_all(group.world.path("m1")).unwrap();
     group.world.line("cluster restore b --data-dir m1 --passphrase-file pass").ok();

@@ -173,5 +173,5 @@ fn a_revocation_names_the_signer_of_its_list_that_has_only_just_begun_to_hang() 
         said.stdout
     );
     let said = said.stderr;
-    assert!(said.contains(&format!("{} can sign the revocation list", signer.id)), "{said}");
+    assert!(said.contains(&format!("Only {} can sign its CRL", signer.id)), "{said}");
 }

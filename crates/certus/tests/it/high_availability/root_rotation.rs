@@ -83,7 +83,7 @@ fn all_have_the_same_root_though_managers_are_killed_after_each_step() {
 fn have_data_key(group: &Group) {
     let fetched = || {
         let said = group.world.everything_said();
-        said.matches("the root data key came from another manager").count() >= 2
+        said.matches("fetched the key that decrypts the root key from another manager").count() >= 2
     };
     until("every manager has the data key of the root", fetched, || group.logs());
 }

@@ -47,7 +47,7 @@ fn a_manager_cannot_leave_if_the_others_would_lose_quorum() {
 fn wait_for_next_issuers(group: &Group) {
     let are_recorded = || {
         let status = group.world.line("cluster status").ok().stdout;
-        ["m1", "m2", "m3"].iter().all(|id| status.matches(&format!("CN=prod issuer {id},")).count() == 2)
+        ["m1", "m2", "m3"].iter().all(|id| status.matches(&format!("CN=prod issuer {id}:")).count() == 2)
     };
     until("all have issuers ahead", are_recorded, || group.logs());
 }
@@ -72,7 +72,7 @@ fn the_root_stays_online_while_an_offline_manager_has_the_data_key() {
     let left = || group.world.run(&["cluster", "status", "--json"]).ok().json()["root_key_left_at"].clone();
     assert_eq!(left(), serde_json::json!(["spiffe://prod/manager/m3"]));
     let said = group.world.run(&["cluster", "status"]).ok().stdout;
-    assert!(said.contains("m3 may still have the data key on its disk"), "{said}");
+    assert!(said.contains("m3 may still have the root key on its disk"), "{said}");
 
     group.start("m3");
     until("the one that was away destroys it", || with_root(&group).is_empty(), || group.logs());
@@ -122,13 +122,19 @@ fn i10_a_compromised_manager_has_no_say_in_its_removal() {
     group.voters(2);
     // Repeated, it succeeds.
     let said = group.world.run(&remove).ok().stdout;
-    assert!(said.contains("its issuers are rejected everywhere") && said.contains("earlier"), "{said}");
+    assert!(
+        said.contains("its intermediate CAs are rejected everywhere") && said.contains("earlier"),
+        "{said}"
+    );
     decides(&group);
 
     // This one is reported as compromised only after its removal.
     let bad = group.leader();
     group.world.run(&["manager", "remove", &bad, "--yes"]).ok();
     let said = group.world.run(&["manager", "remove", &bad, "--compromised", "--yes"]).ok().stdout;
-    assert!(said.contains("distrust") && said.contains("its issuers are rejected everywhere"), "{said}");
+    assert!(
+        said.contains("distrust") && said.contains("its intermediate CAs are rejected everywhere"),
+        "{said}"
+    );
     assert_eq!(group.listed().len(), 1);
 }

@@ -63,7 +63,7 @@ fn an_upgrade_has_a_way_back_until_every_manager_is_upgraded() {
     for manager in ["m1", "m3"] {
         let rotation = format!("cluster root rotate --manager {}", group.place(manager).address);
         let rotated = group.world.line(&rotation).ok().stdout;
-        assert!(rotated.contains("enforced  5 of 5"), "{rotated}");
+        assert!(rotated.contains("enforced  by 5 of 5"), "{rotated}");
         group.world.line(&format!("{rotation} --finish")).ok();
         joined.iter().for_each(|(id, node)| rotate(&group.world, node, id));
     }

@@ -139,7 +139,7 @@ fn a_rotation_that_finishes_while_the_clocks_are_a_year_ahead_locks_nobody_out()
     world.line("cluster root rotate").ok();
     set(&world, "clock", 400 * DAY);
     world.line("cluster clock --accept --data-dir m1").ok();
-    let has_finished = || manager.log().contains("the rotation of the root is finished");
+    let has_finished = || manager.log().contains("the root rotation is finished");
     until("the rotation finishes", has_finished, || manager.log());
     set(&world, "clock", 0);
     world.line("cluster clock --accept --data-dir m1").ok();

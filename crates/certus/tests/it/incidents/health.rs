@@ -103,7 +103,7 @@ fn a_damaged_copy_of_a_list_is_fetched_again() {
         std::fs::write(file.path(), content).unwrap();
     }
     group.start(follower);
-    group.daemon(follower).wait_for_log("a stored revocation list is damaged");
+    group.daemon(follower).wait_for_log("a stored CRL is damaged");
     until("it has them again", || lists(&group.world).contains("issuer m1"), || group.logs());
     until_green(&group.world);
 }

@@ -234,7 +234,7 @@ fn the_steps_follow_a_rotation_and_only_admins_end_one() {
 
     let rotated = world.line("cluster root rotate --compromised --yes").ok();
     assert!(
-        rotated.stdout.contains("URLs with the pin of any former root: no longer work"),
+        rotated.stdout.contains("URLs with the fingerprint of any previous root will no longer work"),
         "{}",
         rotated.stdout
     );

@@ -89,7 +89,7 @@ fn pods_use_the_api_server_of_kubernetes_with_the_rights_of_the_manifests() {
     }
 }
 
-/// Logs in with the command of `docs/kubernetes.md`.
+/// Logs in with the command of `docs/kubernetes-install.md`.
 fn log_in(managers: &Managers<'_>) {
     let world = managers.world;
     let script = format!(

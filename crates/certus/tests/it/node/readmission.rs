@@ -219,7 +219,7 @@ fn a_copy_that_asks_for_approval_is_named() {
     };
     until("the copy asks", || code_of("older_key").is_some(), || copy.log());
     let listed = world.run(&["approve"]).ok().stdout;
-    assert!(listed.contains("an older key") && listed.contains("is a copy of it"), "{listed}");
+    assert!(listed.contains("an older key") && listed.contains("is a clone or an old backup"), "{listed}");
     manager.wait_for_log("a copy of this node, or an old backup, asks");
     let refused = world.run(&["approve", "web-1", "--yes"]).failed(1, "CT-2106").stderr;
     assert!(refused.contains("a copy of it or an old backup"), "{refused}");

@@ -17,8 +17,8 @@ fn the_pages_show_the_signature_and_a_missing_answer() {
     let dashboard = Dashboard::start(&world, &[]).entered();
     for (path, text) in [
         ("/managers", "signed by CN=Company"),
-        ("/managers", "of a former root"),
-        ("/", "Have the company sign the root"),
+        ("/managers", "of a previous root"),
+        ("/", "Have the external CA sign the root"),
         ("/", "s signature</a>"),
     ] {
         let (_, page) = dashboard.get(path);

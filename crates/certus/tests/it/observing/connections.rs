@@ -25,7 +25,7 @@ fn an_operator_sees_who_talks_why_one_is_refused_and_what_a_revocation_cuts() {
     };
     says(&["cluster", "connections", "--by", "service"], 0, &["web-* (2)", "none from 1 connected node"]);
     world.run(&["cluster", "connections", "--node", "wbe-1"]).failed(1, "CT-2202");
-    says(&["explain", "web-1", "db-1"], 0, &["web-1 can reach db-1", "1 connection open, says db-1"]);
+    says(&["explain", "web-1", "db-1"], 0, &["web-1 can reach db-1", "1 connection open, reported by db-1"]);
     says(
         &["explain", "web-2", "db-1"],
         3,
@@ -33,17 +33,17 @@ fn an_operator_sees_who_talks_why_one_is_refused_and_what_a_revocation_cuts() {
     );
     says(&["explain", "db-1", "web-1"], 3, &["db-1 has no peer entry for web-1", "web-1 has no listener"]);
     says(&["explain", "quiet", "db-1"], 3, &["it is not known", "report_connections: false"]);
-    says(&["explain", "quiet"], 0, &["2d, from the terms of its token"]);
+    says(&["explain", "quiet"], 0, &["2d, from the settings of its join token"]);
     says(&["explain", "web-2"], 0, &["90d, from the cluster's setting", "CT-1114"]);
     says(&["--home", "nobody", "explain", "ct-1108"], 0, &["CT-1108 the identity is not accepted"]);
-    says(&["node", "failures", "db-1"], 0, &["from web-2", "CT-1108", "says db-1"]);
+    says(&["node", "failures", "db-1"], 0, &["from web-2", "CT-1108", "reported by db-1"]);
     says(&["node", "info", "db-1"], 0, &["sql (tcp)", "1 live connection"]);
     says(
         &["cert", "revoke", "web-1", "--dry-run"],
         0,
-        &["cuts      1 live connection", "web-1 → db-1 (sql): 1"],
+        &["Would terminate 1 live connection", "web-1 → db-1 (sql): 1"],
     );
-    says(&["cert", "revoke", "web-2", "--dry-run"], 0, &["cuts      0 live connections"]);
+    says(&["cert", "revoke", "web-2", "--dry-run"], 0, &["Would terminate 0 live connections"]);
 
     // Reports are in no log, and outlive their manager.
     let audit = world.run(&["cluster", "audit", "--all"]).ok().stdout;

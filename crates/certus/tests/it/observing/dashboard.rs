@@ -133,7 +133,7 @@ fn text_of_others_stays_text_in_pages_and_files() {
     }
     let (_, file) = dashboard.get("/certs?kind=services&format=csv");
     assert!(file.contains("\r\n\"'=<img"), "{file}");
-    assert!(dashboard.get("/audit").1.contains("is whole"));
+    assert!(dashboard.get("/audit").1.contains("is intact"));
 }
 
 #[test]

@@ -38,8 +38,9 @@ impl Pair {
 /// Waits until the dry run for `node` has one connection that is kept, and returns its text.
 fn dry_run(world: &World, node: &str) -> String {
     let text = || world.run(&["cert", "revoke", node, "--dry-run"]).ok().stdout;
-    let is_settled =
-        |text: String| text.contains("cuts      0 live") && text.contains("keeps     1 live connection,");
+    let is_settled = |text: String| {
+        text.contains("Would terminate 0 live") && text.contains("Would keep 1 live connection,")
+    };
     until("the connection is reported", || is_settled(text()), text);
     text()
 }
@@ -61,9 +62,12 @@ fn a_connection_that_a_listener_keeps_is_never_called_cut() {
     // Like a thief, it does not stop when it is revoked.
     web.signal(Signal::STOP);
     let said = world.run(&["cert", "revoke", "web-1", "--wait"]).ok().stdout;
-    for part in
-        ["with the limits below", "kept      db-1 keeps 1 live connection", "kept open, not cut", keeper]
-    {
+    for part in [
+        "with the limits below",
+        "kept      db-1 keeps 1 live connection",
+        "connections will stay open",
+        keeper,
+    ] {
         assert!(said.contains(part), "{part}: {said}");
     }
     assert!(world.run(&["cluster", "status"]).ok().stdout.contains(keeper));
@@ -109,7 +113,9 @@ fn the_dry_run_for_a_compromised_manager_has_its_connections_and_the_webhook() {
     world.write("hook", &format!("http://127.0.0.1:{}/", port()));
     world.run(&["cluster", "set", "--notify-file", "hook"]);
     let text = dry_run();
-    for part in ["cuts      1 live connection", "web-1 → db-1 (sql): 1", "URL and secret as stolen"] {
+    for part in
+        ["Would terminate 1 live connection", "web-1 → db-1 (sql): 1", "URL and secret as compromised"]
+    {
         assert!(text.contains(part), "{part}: {text}");
     }
 }

@@ -197,7 +197,7 @@ fn a_certificate_by_hand_that_expires_is_critical_until_it_is_replaced_or_revoke
     let dashboard = Dashboard::start(&world, &[]).entered();
     for (address, text) in [
         ("/", "CT-3340"),
-        ("/", "Services, not renewed"),
+        ("/", "Applications, not renewed"),
         ("/", "certificate of twin.internal has expired"),
         ("/search?q=printer", "printer.internal"),
     ] {

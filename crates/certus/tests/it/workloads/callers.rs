@@ -77,8 +77,9 @@ fn listeners_know_a_workload_by_its_spiffe_id_until_it_is_revoked() {
 
     site.run("workload forbid db --wait").ok();
     caller.ended();
-    let is_cut =
-        |line: &str| line.contains("cut a live connection") && line.contains("spiffe://prod/workload/db");
+    let is_cut = |line: &str| {
+        line.contains("terminated a live connection") && line.contains("spiffe://prod/workload/db")
+    };
     site.until("the log names the workload", || node.log().lines().any(is_cut));
     assert!(!is_served("db", one) && is_served("web", all));
     assert_eq!(site.run("explain workload/db api-1 --json").json()["verdict"], "no");

@@ -101,11 +101,11 @@ impl Kind {
 
 kinds! {
     NoQuorum, "no_quorum", Critical, 10, Cluster, Some(error_code::QUORUM), "no quorum";
-    ClockWrong, "manager's clock wrong", Critical, 10, Node, None, "clock of a manager wrong";
+    ClockWrong, "clock_wrong", Critical, 10, Node, None, "wrong clock on a manager";
     CannotIssue, "cannot_issue", Critical, 10, Node, None, "manager cannot issue";
     RootUnusable, "root_unusable", Critical, 10, Node, None, "manager cannot use the root";
     ListInvalid, "list_invalid", Critical, 20, Node, None, "CRL invalid";
-    OlderData, "manager runs on older data", Critical, 0, Task, Some(error_code::OLDER_DATA), "older data of a manager";
+    OlderData, "older_data", Critical, 0, Task, Some(error_code::OLDER_DATA), "manager runs on older data";
     LaterGeneration, "later_generation", Critical, 0, Node, Some(error_code::LATER_GENERATION), "node ignores revocations";
     Copied, "identity_copied", Critical, 0, Node, Some(error_code::COPIED_IDENTITY), "identity in use twice";
     RevocationsLost, "revocations_lost", Critical, 0, Task, Some(error_code::REVOCATIONS_LOST), "revocations lost in a restore";

@@ -144,7 +144,7 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
     Ok((file, bytes))
 }
 
-/// Returns the line of the file. Its format is stable: docs/security/mtls.md describes it.
+/// Returns the line of the file. Its format is stable: docs/reference/monitoring.md describes it.
 fn text(line: &Line) -> String {
     let Line { event, times } = line;
     let short = |text: &str| shorten(text, FIELD_CHARS_MAX);

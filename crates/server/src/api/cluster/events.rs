@@ -142,14 +142,14 @@ impl Cluster {
             outcome: "list_behind".to_owned(),
             count: away.len() as u64,
             names: away.iter().filter_map(|manager| manager.rsplit('/').next()).map(str::to_owned).collect(),
-            text: "Applications that check only CRLs, such as nginx, accept the revoked certificates that these managers signed until the managers or their PKCS#11 tokens are back"
+            text: "Applications that check only CRLs, such as nginx, will accept the revoked certificates that these managers signed until the managers or their PKCS#11 tokens are back"
                 .to_owned(),
             remedy: None,
         });
         let held = (!effects.revoked.is_empty() && restored::holds_lists_back(&self.context)).then(|| v1::Effect {
             subject: "verifier".to_owned(),
             outcome: "list_held".to_owned(),
-            text: "Applications get no new CRL from a worker that knows revocations from before the restore, because the managers' CRLs lack those".to_owned(),
+            text: "Applications will get no new CRL from a worker that knows revocations from before the restore, because the managers' CRLs lack those".to_owned(),
             remedy: Some("record those revocations: certus approve --restored".to_owned()),
             ..v1::Effect::default()
         });

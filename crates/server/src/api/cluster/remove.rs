@@ -190,7 +190,7 @@ fn never_listed(node: &SpiffeId, certs: &[CertId]) -> Option<v1::Effect> {
         outcome: "never_listed".to_owned(),
         count: certs.len() as u64,
         names: certs.iter().take(certus_ca::limits::PAGE_MAX).map(|cert| cert.serial.to_string()).collect(),
-        text: "Applications accept these revoked certificates until they expire, unless they use OCSP: the manager was unreachable and has not added them to its CRL".to_owned(),
+        text: "Applications will accept these revoked certificates until they expire, unless they use OCSP: the manager was unreachable and has not added them to its CRL".to_owned(),
         remedy: Some(format!(
             "start the manager before you remove it. Or distrust everything that it signed, which also works afterwards: certus manager remove {} --compromised",
             node.id

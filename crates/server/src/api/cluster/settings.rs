@@ -115,7 +115,11 @@ impl Cluster {
                     "certus token list. If a restore has lost the SAN, add it with --san and remove it again: its certificates are then revoked when their workers reconnect"
                 }
             };
-            return Err(refuse(&why.compared(format!("one of: {}", known.join(", ")), unknown).hint(hint)));
+            let expected = match known.is_empty() {
+                true => "nothing to remove: the token has no SANs".to_owned(),
+                false => format!("one of: {}", known.join(", ")),
+            };
+            return Err(refuse(&why.compared(expected, unknown).hint(hint)));
         }
         let undecided = lost.iter().filter(|name| !removed.contains(name) && !added.contains(name));
         let undecided = Vec::from_iter(undecided.map(ToString::to_string));

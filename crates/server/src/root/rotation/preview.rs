@@ -102,7 +102,7 @@ fn ended_urls(step: Step) -> v1::Effect {
         subject: "url".to_owned(),
         outcome: "ended".to_owned(),
         text: format!(
-            "URLs with the fingerprint of {root} no longer work for logins, CI jobs and new machines"
+            "URLs with the fingerprint of {root} will no longer work for logins, CI jobs and new machines"
         ),
         remedy: Some("replace such URLs with the current one: certus cluster status".to_owned()),
         ..v1::Effect::default()

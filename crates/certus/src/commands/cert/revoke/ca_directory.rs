@@ -59,7 +59,7 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
             outcome: "revoked".to_owned(),
             count: certs.len() as u64,
             names: certs.iter().map(|cert| cert.serial.to_string()).collect(),
-            text: "certificates: revoked".to_owned(),
+            text: format!("Revoked {}.", count(certs.len() as u64, "certificate")),
             remedy: Some(match dir.has(ALL_LISTS) {
                 true => format!("copy the new {ALL_LISTS} to the hosts"),
                 false => "create the CRL with `certus ca crl`, and copy it to the hosts".to_owned(),

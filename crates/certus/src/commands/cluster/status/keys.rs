@@ -57,10 +57,10 @@ pub(super) fn intermediates(status: &v1::ClusterStatus, now: UnixTime) -> Vec<St
             .collect();
         signing.sort_by_key(|(name, issuer)| (*name, issuer.not_after));
         for (place, (name, issuer)) in signing.iter().enumerate() {
-            let spare = if signing[..place].iter().any(|(other, _)| other == name) { "spare " } else { "" };
+            let next = if signing[..place].iter().any(|(other, _)| other == name) { "next " } else { "" };
             let (key, end) = (format::short_hash(&issuer.key_hash), format::at(issuer.not_after));
             let end = format!("{} ({})", end.date(), end.relative_to(now));
-            lines.push(format!("{key}   {name}: {spare}intermediate for {purpose}, until {end}"));
+            lines.push(format!("{key}   {name}: {next}intermediate for {purpose}, until {end}"));
         }
     }
     lines

@@ -105,10 +105,10 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
         named(rotation.nodes_behind.iter().filter(|node| !node.files), unnamed)
             .map(|nodes| ("old root", format!("not replaced yet at {nodes}"))),
     );
-    lines
-        .extend(named(rotation.nodes_behind.iter().filter(|node| node.files), 0).map(|nodes| {
-            ("old root", format!("not replaced yet in the files of applications at {nodes}"))
-        }));
+    lines.extend(
+        named(rotation.nodes_behind.iter().filter(|node| node.files), 0)
+            .map(|nodes| ("old root", format!("not replaced yet in the files of applications at {nodes}"))),
+    );
     if let Some(until) = rotation.old_files_until.map(format::at).filter(|until| *until > now) {
         let roots = format!("`{}`", rotation.old_files_roots.join("` or `"));
         let until = match is_awaited || company == Some("through_former_root") {

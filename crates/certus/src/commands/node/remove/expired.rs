@@ -33,7 +33,7 @@ pub(crate) async fn run(context: &Context, remove: &RemoveNode, since: Lifetime)
             outcome: "revoked".to_owned(),
             count: found.len() as u64,
             names: found.iter().map(|node| format::short_node(&node.node)).collect(),
-            text: "workers: revoked".to_owned(),
+            text: format!("Removed {}", count(found.len() as u64, "expired worker")),
             remedy: None,
         };
         let effects = Vec::from_iter((effect.count > 0).then_some(effect));

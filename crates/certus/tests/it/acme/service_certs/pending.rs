@@ -48,13 +48,15 @@ fn issuers_retire_and_accounts_wait_for_a_confirmation() {
     let join = ["manager", "join", "--manager", &address, "--token-file", "token", "--data-dir", "m2"];
     world.run(&[&join[..], &["--listen", &listen, "--learner", "--no-start"]].concat()).ok();
     let status = || world.run(&["cluster", "status"]).ok().stdout;
-    let issuers = |status: &str| {
-        status.lines().filter(|line| line.starts_with("issuer ") && line.contains("m2")).count()
-    };
+    let issuers =
+        |status: &str| status.lines().filter(|line| line.contains("m2: intermediate for nodes")).count();
     assert_eq!(issuers(&status()), 1, "{}", status());
     world.run(&["manager", "remove", "m2", "--yes"]).ok();
     let planned = status();
-    assert!(planned.contains("retiring   issuers of m2, until") && issuers(&planned) == 0, "{planned}");
+    assert!(
+        planned.contains("retiring   intermediate CAs of m2, until") && issuers(&planned) == 0,
+        "{planned}"
+    );
 
     world.run(&["manager", "remove", "m2", "--compromised", "--yes"]).ok();
     let account = || world.run(&["acme", "accounts", "--json"]).ok().json()["accounts"][0].clone();

@@ -65,7 +65,7 @@ fn i10_a_person_gains_nothing_by_showing_only_her_other_address() {
         without_scope("ann").unwrap();
         world.line(&format!("block add {blocked}")).ok();
         assert!(world.line("--home ann node list").stderr.contains("revoked"));
-        assert!(without_scope("ann").unwrap_err().contains("blocks people by their addresses"));
+        assert!(without_scope("ann").unwrap_err().contains("blocks people by e-mail address"));
         without_scope("bob").unwrap_err();
         world.line("block add eve@example.org").ok();
         world.line("block remove eve@example.org").ok();
@@ -95,7 +95,7 @@ fn i10_a_second_account_with_a_blocked_address_gains_nothing_by_withholding_it()
         let said = world.line(&format!("block add {blocked}")).ok();
         assert!(said.stdout.contains("twin") && !said.stdout.contains("bob"), "{}", said.stdout);
         assert!(world.line("--home twin node list").stderr.contains("revoked"));
-        assert!(second().unwrap_err().contains("blocks people by their addresses"));
+        assert!(second().unwrap_err().contains("blocks people by e-mail address"));
         assert!(company.log_in("twin", sso).unwrap_err().contains("is blocked"));
         ["bob", "max"].iter().for_each(|name| drop(world.line(&format!("--home {name} node list")).ok()));
     }
@@ -115,12 +115,12 @@ fn i10_a_user_name_is_blocked_before_anybody_has_shown_one() {
         without_profile().unwrap();
         assert!(world.line("block add u-ann@example.org").stderr.contains("--as CLAIM"));
         world.line("block add u-ann@example.org --as upn").ok();
-        assert!(world.line("block list").ok().stdout.contains("no login has had it"));
+        assert!(world.line("block list").ok().stdout.contains("no login with this address so far"));
         assert!(world.line("--home ann node list").stderr.contains("revoked"));
         assert_eq!(missing(without_profile()), "upn");
         company.log_in("bob", sso).unwrap();
         assert!(company.log_in("ann", sso).unwrap_err().contains("is blocked"));
-        assert!(!world.line("block list").ok().stdout.contains("no login has had it"));
+        assert!(!world.line("block list").ok().stdout.contains("no login with this address so far"));
     }
 }
 
@@ -160,7 +160,7 @@ fn a_block_as_a_user_name_serves_accounts_without_a_mailbox() {
         world
             .line("block add ann@example.org --as preferred_username")
             .stderr
-            .contains("--as email, where logins")
+            .contains("--as email, the claims in which logins")
     );
     world.line("block add u-ann@example.org --as preferred_username").ok();
     company.log_in("max", sso).unwrap();

@@ -159,7 +159,7 @@ impl Stage {
             Some(self.site.world.start("m1", &format!("manager start --public-listen {}", self.public)));
         if are_nodes_late {
             let said = self.site.run("approve --restored --yes").ok().stdout;
-            assert!(said.contains("no node has returned a journal"), "{said}");
+            assert!(said.contains("no node has sent its journal"), "{said}");
             self.gatekeeper = Some(self.site.world.start("gate", "worker start --config gate.yaml"));
         }
         self.site.until("the gate follows the restored manager", || {

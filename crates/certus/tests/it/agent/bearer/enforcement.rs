@@ -190,15 +190,15 @@ fn config_check_says_whom_a_listener_admits() {
     for (keys, admits, warning) in [
         (
             format!("{bearer}, allow: any"),
-            "callers with a token of login to db, for any subject",
+            "callers with a JWT from login for db, for any subject",
             "Write jwt:*",
         ),
         (
             format!("{bearer}, e2e: never, allow: {{not: 'jwt:dev:*'}}"),
-            "callers with a token of login to db, except jwt:dev:*",
+            "callers with a JWT from login for db, except jwt:dev:*",
             "",
         ),
-        ("allow: any".to_owned(), "every agent, also one with a key that it has just made", ""),
+        ("allow: any".to_owned(), "every agent, even one with a newly generated key", ""),
         ("allow: {not: 'dns:a.internal'}".to_owned(), "", "Write agent:ID"),
         (
             format!("{mutual}, allow: {{not: 'spiffe://prod/worker/a'}}"),

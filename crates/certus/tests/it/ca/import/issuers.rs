@@ -33,7 +33,7 @@ fn a_renewal_stays_with_its_issuer_unless_the_user_names_another() {
     };
     std::fs::remove_file(world.path(&file_of("CN=VPN").replace(".crt", ".key"))).unwrap();
     let said = world.line("cert renew --all --ca pki");
-    assert!(said.code == 3 && said.stdout.contains("guest: its issuer CN=VPN"), "{}", said.stdout);
+    assert!(said.code == 3 && said.stdout.contains("guest: its CA CN=VPN"), "{}", said.stdout);
     let said = world.line(&format!("cert renew guest --ca {}", file_of("CN=Admin"))).ok().stderr;
     assert!(said.contains("from CN=VPN to CN=Admin"), "{said}");
     assert_eq!(issuers(), ["Admin", "Admin"]);

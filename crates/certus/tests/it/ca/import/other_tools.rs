@@ -111,7 +111,7 @@ fn mkcert_is_imported_and_signs_no_list() {
     );
     let report = import(&world, &["--certs", "sites"]);
     assert_eq!(report["tool"], "mkcert");
-    assert!(report["notes"].to_string().contains("may not sign revocation lists"), "{report}");
+    assert!(report["notes"].to_string().contains("may not sign CRLs"), "{report}");
     world.run(&["cert", "revoke", "b.test", "--ca", "pki"]).ok();
     assert_eq!(listed(&world), ["a.test ok", "b.test revoked", "c.test ok"]);
     assert!(world.run(&["ca", "crl", "--ca", "pki"]).failed(1, "CT-4110").stderr.contains("cRLSign"));

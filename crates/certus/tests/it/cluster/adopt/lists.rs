@@ -81,10 +81,10 @@ fn one_revocation_reaches_nginx() {
     let said = world.line("cert revoke 1000").failed(1, "CT-2203").stderr;
     assert!(said.contains("`ann`"), "{said}");
     let said = world.line("cert revoke twin.crt").ok().stdout;
-    assert!(!said.contains("not told"), "{said}");
+    assert!(!said.contains("will not learn"), "{said}");
     admits([true, false, false, false]);
     let said = world.line("cluster root distrust-adopted --yes").ok().stdout;
-    assert!(!said.contains("programs of workers: not affected"), "{said}");
+    assert!(said.contains("Workers remove it from entries with `adopted_ca`"), "{said}");
     until("the root is gone", || roots("tls") == 1, || worker.log());
     admits([false; 4]);
     world.shell("kill $(cat nginx.pid); while [ -e nginx.pid ]; do sleep 0.1; done").ok();
@@ -118,7 +118,7 @@ fn a_key_that_stays_out_signs_one_list_and_a_stolen_root_still_ends_the_trust() 
     assert_eq!(states(&adopted), ["final"; 3]);
     assert_eq!(accepted(&world, ["ann.pem", "eve.pem", "boss.pem"]), [true, false, true]);
     let said = world.line("cert revoke ann").ok().stdout;
-    assert!(said.contains("are not told"), "{said}");
+    assert!(said.contains("will not learn"), "{said}");
     // The old root has signed the cluster's.
     world.line("cluster root rotate --compromised --yes").ok();
     assert!(world.line("cluster status --json").json().get("adopted").is_none());
@@ -139,7 +139,7 @@ fn an_operator_supplies_the_lists_of_a_ca_without_its_key() {
     // With the root's list, workers would deliver a root below which OpenVPN accepts eve.
     assert!(due() == 1 && !world.line("cluster crl --json").ok().stdout.contains("CN=Root"));
 
-    assert!(world.line("doctor").stdout.contains("CN=VPN: no list"));
+    assert!(world.line("doctor").stdout.contains("CN=VPN: no CRL"));
 
     let sign = |revoked: &str| {
         world.line(&format!("cert revoke {revoked} --ca pki")).ok();

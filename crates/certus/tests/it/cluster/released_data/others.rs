@@ -157,7 +157,7 @@ fn the_worker_keeps_its_program_and_workload(others: &Others) {
     };
     let before = served();
     let worker = site.daemon(&others.worker("others/db-1", "--config others/db-1.yaml"));
-    worker.wait_for_log("another program has its current files");
+    worker.wait_for_log("an application has its current files");
     let svid = || site.svids("others/run").next();
     site.until("the workload has a certificate", || svid().is_ok());
     assert_eq!(leaf(&svid().unwrap()).uris, ["spiffe://others/workload/db"]);

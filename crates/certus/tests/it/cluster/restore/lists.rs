@@ -72,7 +72,7 @@ fn i10_a_delivered_list_never_loses_a_revocation() {
     world.line("cluster set --leaf-lifetime 10s --operator-lifetime 1d").ok();
     until("the lifetime has passed", || restored.elapsed() > Duration::from_secs(11), String::new);
     let db = start();
-    let names_it = || world.line("cluster status").stdout.contains("programs keep their list");
+    let names_it = || world.line("cluster status").stdout.contains("applications keep their current CRL");
     until("the status names the list that is held back", names_it, || db.log());
     assert!(is_listed(&world, "ann.crt") && is_listed(&world, "bob.crt") && !is_listed(&world, "cat.crt"));
     world.line("approve --restored --yes").ok();
@@ -172,10 +172,10 @@ fn i10_a_reported_revocation_outlasts_its_worker_a_restart_and_another_restore()
     still_has_ann("cat");
 
     waiting(&world, &[("revocations", 2)]);
-    assert!(world.line("approve --restored --dry-run").ok().stdout.contains("revoke    ann"));
+    assert!(world.line("approve --restored --dry-run").ok().stdout.contains("would revoke ann"));
     world.line("node remove web --yes").ok();
     let said = world.line("approve --restored --dry-run").ok().stdout;
-    assert!(said.contains("out of the lists: ann") && !said.contains("revoke    ann"), "{said}");
+    assert!(said.contains("from the CRLs: ann") && !said.contains("would revoke ann"), "{said}");
     world.line("approve --restored --yes").ok();
     until("the rejected report has left the list", || !is_listed(&world, "ann.crt"), || db.log());
 }

@@ -198,8 +198,8 @@ fn i10_a_worker_from_between_two_restores_of_one_backup_is_recorded_only_by_name
     let _manager = lose(&world, manager, &["--generation", "9000000000"]);
     let ask = || world.line("approve --restored --dry-run").ok().stdout;
     let is_decided = |said: String| {
-        said.contains("record    early")
-            && said.contains("left      late   it has joined after another restore")
+        said.contains("would record early")
+            && said.contains("skipped   late   it joined after another restore")
     };
     until("both have returned their receipts", || is_decided(ask()), ask);
     world.line("approve --restored late --yes").ok();
@@ -286,7 +286,7 @@ fn i10_a_recorded_key_gives_no_grant_to_the_key_that_it_has_replaced() {
     assert!(
         ["cluster operators", "cluster status"]
             .iter()
-            .all(|line| world.line(line).stdout.contains("only the grant operate"))
+            .all(|line| world.line(line).stdout.contains("only the permission level operate"))
     );
     let said = world.line("node list --home later").stderr;
     let key = &said.split("--key ").nth(1).unwrap()[..8];

@@ -55,7 +55,7 @@ fn i10_operators_from_after_the_backup_go_with_their_token() {
     world.line("node list --home eve").ok();
 
     let report = world.run(&["cert", "revoke", "--token", token]).ok().stdout;
-    assert!(report.contains("eve") && report.contains("peers accept them"), "{report}");
+    assert!(report.contains("eve") && report.contains("nodes may accept them"), "{report}");
     assert_ne!(world.line("node list --home eve").code, 0);
     let refused = record("mal").failed(1, "CT-2201").stderr;
     assert!(refused.contains(token) && refused.contains("--replace"), "{refused}");

@@ -69,9 +69,9 @@ fn i6_a_wrong_or_used_up_url_admits_nobody_and_writes_nothing() {
     let (_, with_binding) = stage.lines_for("certbot");
     let text = |token: &Value, name: &str| token[name].as_str().unwrap().to_owned();
     for (from, to, why) in [
-        (secret(&created).to_owned(), "A".repeat(22), "admits no new account"),
+        (secret(&created).to_owned(), "A".repeat(22), "cannot create an account"),
         (secret(&created).to_owned(), secret(&created)[1..].to_owned(), "incomplete or mistyped"),
-        (text(&created, "id"), text(&with_binding, "id"), "admits no new account"),
+        (text(&created, "id"), text(&with_binding, "id"), "cannot create an account"),
         (text(&created, "directory"), text(&with_binding, "directory"), "--secret-url"),
     ] {
         refuses_a_new_account(&stage, &lines.replace(&from, &to), why);
@@ -97,7 +97,7 @@ fn after_a_compromise_the_url_serves_confirmed_accounts_only() {
     assert!(suspended.stderr.contains(&format!("certus acme confirm {account}")), "{}", suspended.stderr);
     stage.world.run(&["acme", "confirm", &account]).ok();
     stage.renews(&lines);
-    refuses_a_new_account(&stage, &lines, "admits no new account");
+    refuses_a_new_account(&stage, &lines, "cannot create an account");
     let tokens = stage.world.run(&["token", "list", "--json"]).ok().json();
     let token =
         tokens["tokens"].as_array().unwrap().iter().find(|token| token["id"] == created["id"]).unwrap();

@@ -33,7 +33,7 @@ fn uacme_gets_an_address_of_a_range_but_not_that_of_a_manager() {
     let id = created["id"].as_str().unwrap();
     let smaller = format!("{}/29", stage.network.address(0));
     stage.world.run(&["token", "set", id, "--remove-san", &range, "--san", &smaller]).ok();
-    refuses(&address, &format!("its token permits {}, {smaller}", stage.name));
+    refuses(&address, &format!("its EAB credentials permit {}, {smaller}", stage.name));
 }
 
 #[test]
@@ -69,11 +69,11 @@ fn ranges_and_a_missing_expiry_are_shown_and_bad_ones_are_refused() {
 
     let for_nodes = create(&["--json"]).ok().json();
     for (said, why) in [
-        (set(&["--remove-san", "10.0.0.0/24"]), "the token has no name 10.0.0.0/24"),
-        (set(&["--remove-san", "db.internal,fd00::/64,10.1.0.0/16"]), "number of names"),
+        (set(&["--remove-san", "10.0.0.0/24"]), "the token has no SAN 10.0.0.0/24"),
+        (set(&["--remove-san", "db.internal,fd00::/64,10.1.0.0/16"]), "number of SANs"),
         (
             world.run(&["token", "set", for_nodes["id"].as_str().unwrap(), "--san", "10.0.0.0/24"]),
-            "only tokens for services",
+            "only EAB credentials have IP ranges",
         ),
         (create(&["--service", "--san", "10.0.0.7/24"]), "not an IP range"),
         (create(&["--san", "10.0.0.0/24"]), "--service"),

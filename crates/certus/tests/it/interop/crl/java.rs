@@ -51,7 +51,7 @@ fn java_accepts_workers_by_lists_after_the_issuer_was_replaced() {
     assert_eq!(manager.end(), 0);
     world.advance_clock("10h");
     let manager = world.start("m1", "manager start");
-    manager.wait_for_log("a new issuer signs");
+    manager.wait_for_log("a new intermediate CA signs");
     join(&world, "web-2");
     join(&world, "web-3");
     world.run(&["cert", "revoke", "web-3"]).ok();

@@ -13,7 +13,7 @@ use crate::support::cluster::Group;
 
 /// The codes of refused peers, tokens and calls, of cut connections, and of nodes that were removed or sent other roots.
 const REFUSALS: [&str; 7] =
-    ["CT-11", "CT-21", "CT-22", "CT-3109", "CT-3110", "CT-4126", "cut a live connection"];
+    ["CT-11", "CT-21", "CT-22", "CT-3109", "CT-3110", "CT-4126", "terminated a live connection"];
 /// Others notice an event, and log it, within this time.
 const NOTICED_WITHIN: Lifetime = Lifetime::from_secs(2);
 /// A manager counts repeated refusals, and logs their number after a minute.
@@ -61,7 +61,7 @@ impl Kind {
             Kind::Ends => &[("CT-1115", Handshake), ("CT-1116", Handshake)],
             Kind::ManagerChanges => &[
                 // A node closes its connection to the API of a manager that has left. It carries no traffic.
-                ("cut a live connection name=\"managers\"", AboutNode),
+                ("terminated a live connection name=\"managers\"", AboutNode),
                 ("CT-2212", Anybody),
                 ("CT-1115", Handshake),
                 ("CT-1116", Handshake),
