@@ -150,7 +150,7 @@ fn expired_parts_of_the_chain_are_reported() {
     let root_bundle = under.bundle();
     let cases = [
         ("the certificate", leaf.chain_der, leaf_bundle),
-        ("an issuer in the chain", issuer.leaf(&web()).chain_der, issuer_bundle),
+        ("an intermediate CA in the chain", issuer.leaf(&web()).chain_der, issuer_bundle),
         ("the root", under.leaf(&web()).chain_der, root_bundle.clone()),
         ("the root", [under.leaf(&web()).chain_der, vec![under.root.der.clone()]].concat(), root_bundle),
     ];
@@ -313,7 +313,7 @@ fn violations_of_path_validation_are_reported() {
     let by_leaf = refused(verify_peer(&chain, &prod.bundle(), NOW, Purpose::Server));
     for (rejection, why) in [
         (too_deep, "path length"),
-        (unknown, "uses critical extension 2.5.29.127, which this program does not support"),
+        (unknown, "uses critical extension 2.5.29.127, which Certus does not support"),
         (by_leaf, "basic constraints"),
     ] {
         assert!(matches!(&rejection, Rejection::Path { why: said } if said.contains(why)), "{rejection:?}");

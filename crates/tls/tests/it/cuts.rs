@@ -55,7 +55,7 @@ async fn a_revocation_cuts_its_connections_and_no_others() {
     let error = second.0.write_all(b"more").await.unwrap_err();
     assert!(matches!(reason(&error), CutReason::Peer(Rejection::Revoked { .. })));
     assert_eq!(explain_source(&error).unwrap().code, error_code::REVOKED);
-    assert!(second.0.cut().unwrap().explain().message.starts_with("the connection was cut"));
+    assert!(second.0.cut().unwrap().explain().message.starts_with("the connection was terminated"));
     assert!(second.0.shutdown().await.is_err());
     drop((first, second));
     lives(&mut other).await;

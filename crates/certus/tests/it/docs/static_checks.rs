@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::transcripts::PAGES;
 use crate::support::harness::World;
+use crate::support::pages::{fenced_blocks, steps};
 use crate::support::repository::repository;
 
 /// README.md and the pages below `docs`, without the folders of these names.
@@ -71,6 +73,54 @@ fn the_contents_name_every_page_and_each_guide_stays_short() {
         let is_reference = name.starts_with("reference/") || name == "troubleshooting.md";
         assert!(is_reference || words <= 2_500, "{name} has {words} words");
     }
+}
+
+#[test]
+fn a_test_runs_each_transcript_and_most_commands_show_their_output() {
+    let (mut all, mut with_output) = (0, 0);
+    for page in pages_without(&["commands", "internals"]) {
+        let Ok(name) = page.strip_prefix(repository().join("docs")) else { continue };
+        let mut blocks = fenced_blocks(&fs::read_to_string(&page).unwrap());
+        blocks.retain(|block| ["sh", "console"].contains(&&block.language[..]));
+        let transcripts: Vec<_> = blocks.iter().filter(|block| block.language == "console").collect();
+        let is_run = PAGES.iter().any(|run| name == Path::new(run));
+        assert_eq!(is_run, !transcripts.is_empty(), "`pages!` in transcripts.rs and {}", name.display());
+        if !name.starts_with("reference") {
+            all += blocks.len();
+            let shows = |text: &str| steps(text).iter().any(|step| !step.output.is_empty());
+            with_output += transcripts.iter().filter(|block| shows(&block.text)).count();
+        }
+    }
+    assert!(with_output * 2 >= all, "{with_output} of {all} blocks show output");
+}
+
+/// The pages in `reference/commands` are the help, so this checks that too.
+#[test]
+fn the_manual_uses_the_terms_of_the_field() {
+    let terms = [
+        ("admission rule", "join rule"),
+        ("adopted ca", "imported CA"),
+        ("audit record", "audit log"),
+        ("ca in files", "file-based CA"),
+        ("cannot grow", "can no longer be updated"),
+        ("company's root", "external root CA"),
+        ("former root", "previous root"),
+        ("intruder", "attacker"),
+        ("other programs", "applications"),
+        ("stranger", "unauthenticated client"),
+        ("thief", "attacker"),
+        ("withdrawal", "revocation, block or removal"),
+    ];
+    let mut found = Vec::new();
+    for page in pages_without(&["internals"]) {
+        // Options, keys and events keep their names.
+        let text = fs::read_to_string(&page).unwrap().to_lowercase();
+        let prose: String = text.split('`').step_by(2).collect();
+        let used = terms.iter().filter(|(ours, _)| prose.contains(ours));
+        found
+            .extend(used.map(|(ours, term)| format!("{}: write \"{term}\", not \"{ours}\"", page.display())));
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 /// Such a cell changes its meaning when a row is inserted above it.

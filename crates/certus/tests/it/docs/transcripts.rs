@@ -10,7 +10,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use regex_lite::Regex;
-use test_requirements::has_program;
+use test_requirements::{has_program, has_python_module};
 
 use crate::support::harness::DEADLINE;
 use crate::support::pages::{Block, Step, fenced_blocks, steps};
@@ -89,7 +89,9 @@ impl Reader {
 }
 
 fn follow(page: &str, programs: &[&str], patience: Duration) {
-    if !programs.iter().all(|program| has_program(program)) {
+    if !programs.iter().all(|program| {
+        program.strip_prefix("python:").map_or_else(|| has_program(program), has_python_module)
+    }) {
         return;
     }
     let path = repository().join(page);
@@ -119,7 +121,7 @@ fn one_page() {
     follow(&std::env::var("CERTUS_PAGE").expect("CERTUS_PAGE names a page"), &[], SETTLES_WITHIN * 2);
 }
 
-/// Declares a test for each page, with the programs that its commands need.
+/// Declares a test for each page, with the programs and Python modules that its commands need.
 macro_rules! pages {
     ($($test:ident: $page:literal $(, $program:literal)*;)*) => {
         pub(super) const PAGES: &[&str] = &[$($page),*];
@@ -132,5 +134,77 @@ macro_rules! pages {
 }
 
 pages! {
+    acme_server: "acme-server.md", "certbot";
+    admission: "admission.md";
+    agent_certificates: "agent-certificates.md";
+    agents: "agents.md";
+    audit: "audit.md";
+    backup: "backup.md", "openssl";
+    certificates: "certificates.md";
+    cloud_machines: "cloud-machines.md";
+    cluster: "cluster.md";
+    company_root_rotation: "company-root-rotation.md", "openssl";
+    company_root: "company-root.md", "openssl";
+    connections: "connections.md";
+    convert: "convert.md";
+    crl: "crl.md", "nginx", "openssl";
+    deployment: "deployment.md";
+    file_ca_backup: "file-ca-backup.md";
+    file_ca_csr: "file-ca-csr.md";
+    file_ca_intermediate: "file-ca-intermediate.md";
+    file_ca_offline_root: "file-ca-offline-root.md";
+    file_ca_renew: "file-ca-renew.md";
+    file_ca_revoke: "file-ca-revoke.md";
+    file_ca_rotate: "file-ca-rotate.md";
+    files: "files.md";
     getting_started: "getting-started.md";
+    hardware: "hardware.md", "softhsm2-util";
+    import_cluster: "import-cluster.md";
+    import_vault: "import-vault.md", "bao";
+    import: "import.md", "make-cadir";
+    inspect: "inspect.md";
+    install: "install.md";
+    jwt: "jwt.md";
+    kubernetes_file_ca: "kubernetes-file-ca.md", "openssl";
+    lets_encrypt: "lets-encrypt.md", "pebble";
+    life_cycle: "life-cycle.md";
+    managers: "managers.md";
+    manual_certificates: "manual-certificates.md";
+    migrate_to_mtls: "migrate-to-mtls.md";
+    observing: "observing.md";
+    operators: "operators.md";
+    programs: "programs.md", "nginx";
+    recipes: "recipes.md";
+    restore: "restore.md", "openssl";
+    revocation: "revocation.md";
+    root_rotation: "root-rotation.md", "openssl";
+    root: "root.md", "openssl";
+    runbooks_all_managers_lost: "runbooks/all-managers-lost.md", "openssl";
+    runbooks_compromised_acme_client: "runbooks/compromised-acme-client.md", "certbot";
+    runbooks_compromised_manager: "runbooks/compromised-manager.md", "openssl";
+    runbooks_compromised_operator: "runbooks/compromised-operator.md", "openssl";
+    runbooks_compromised_root: "runbooks/compromised-root.md", "openssl";
+    runbooks_compromised_worker: "runbooks/compromised-worker.md";
+    runbooks_expired_node: "runbooks/expired-node.md", "cc";
+    runbooks_locked_out: "runbooks/locked-out.md";
+    runbooks_lost_manager: "runbooks/lost-manager.md";
+    runbooks_lost_quorum: "runbooks/lost-quorum.md", "openssl";
+    runbooks_lost_root_key: "runbooks/lost-root-key.md";
+    runbooks_lost_unlock_key: "runbooks/lost-unlock-key.md";
+    runbooks_wrong_clock: "runbooks/wrong-clock.md", "openssl", "cc";
+    second_cluster: "second-cluster.md";
+    security_mtls: "security/mtls.md";
+    services: "services.md";
+    sso: "sso.md", "openssl";
+    tutorials_certbot: "tutorials/certbot.md", "certbot";
+    tutorials_file_ca: "tutorials/file-ca.md";
+    tutorials_kubernetes: "tutorials/kubernetes.md";
+    tutorials_nginx: "tutorials/nginx.md", "nginx";
+    tutorials_postgresql: "tutorials/postgresql.md", "pg_createcluster";
+    upgrading: "upgrading.md";
+    vault_login: "vault-login.md", "bao";
+    vault: "vault.md", "bao";
+    webhook: "webhook.md";
+    workers: "workers.md";
+    workloads: "workloads.md", "python:spiffe";
 }

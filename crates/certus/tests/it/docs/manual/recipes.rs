@@ -7,7 +7,7 @@ use test_requirements::{Bounded, has_program, skipped};
 
 use super::Reader;
 use crate::support::harness::{Daemon, is_reached, service, until};
-use crate::support::pages::{blocks, blocks_from};
+use crate::support::pages::{block_with, blocks, blocks_from};
 use crate::support::repository::repository;
 
 const RECIPES: &str = "docs/recipes.md";
@@ -94,18 +94,6 @@ impl Reader {
 }
 
 #[test]
-fn two_workers_carry_a_request_as_written() {
-    let reader = Reader::with_service(&["10.0.0.7:7443", "10.0.0.8:7443", "9443", "9080"]);
-    let _manager =
-        reader.start("exec certus cluster init --name prod --data-dir m1 --listen 10.0.0.7:7443", "m1");
-    reader.output_of("umask 077; certus token create --uses 2 > token");
-    let configs = blocks_from(SERVICES, "## In a cluster", "yaml");
-    let _server = reader.start_with("worker start --token-file token", "w1", &configs[0]);
-    let client = reader.start_with("worker start --token-file token", "w2", &configs[1]);
-    reader.reach("9080", &client);
-}
-
-#[test]
 fn an_agent_and_the_command_of_its_unit_carry_a_request_as_written() {
     let mut reader = Reader::with_service(&["4433", "9080", "9745"]);
     reader.substitute("/usr/bin/", "");
@@ -154,20 +142,6 @@ fn only_a_caller_with_the_right_jwt_is_admitted_as_written() {
 }
 
 #[test]
-fn a_port_accepts_plaintext_and_mutual_tls_as_written() {
-    if !has_program("curl") {
-        return;
-    }
-    let reader = Reader::with_service(&["8443"]);
-    reader.create_files();
-    let configs = blocks_from(SERVICES, "## From plaintext to mutual TLS", "yaml");
-    let server = reader.start_with("agent start", "server", &configs[0]);
-    reader.reach("8443", &server);
-    let curl = "curl -sS --noproxy '*' --cacert tls/ca.crt --cert tls/agent.crt --key tls/agent.key";
-    assert_eq!(reader.output_of(&format!("{curl} https://127.0.0.1:8443")), "hello");
-}
-
-#[test]
 fn localhost_gets_a_trusted_certificate_as_written() {
     if !has_program("curl") || !has_program("update-ca-certificates") {
         return;
@@ -176,8 +150,9 @@ fn localhost_gets_a_trusted_certificate_as_written() {
     // The trust stores of this machine stay as they are.
     reader.substitute("trust install", "trust install --sysroot system");
     reader.output_of("mkdir -p system/usr/local/share/ca-certificates system/etc/ssl/certs");
-    let heading = "## A certificate for localhost that the browser trusts";
-    reader.follow_section(RECIPES, heading, "## Docker Compose");
+    reader.output_of(&block_with(RECIPES, "certus ca init"));
+    reader.output_of(&block_with(RECIPES, "certus trust install"));
+    let _agent = reader.start_with("agent start", "agent", &block_with(RECIPES, "listeners:"));
     let curl = "curl -sS --noproxy '*' --cacert system/etc/ssl/certs/ca-certificates.crt";
     assert_eq!(reader.output_of(&format!("{curl} https://localhost:8443")), "hello");
 }
@@ -243,7 +218,7 @@ mod static_checks {
     fn every_configuration_for_services_passes_the_check() {
         let reader = Reader::with_service(&[]);
         reader.create_files();
-        let pages = ["services", "agents", "lets-encrypt", "vault", "jwt", "revocation"];
+        let pages = ["services", "agents", "lets-encrypt", "vault", "jwt", "migrate-to-mtls", "crl"];
         let all = pages.iter().flat_map(|page| blocks(&format!("docs/{page}.md")));
         let configs: Vec<String> =
             all.filter(|block| block.language == "yaml").map(|block| block.text).collect();

@@ -1,4 +1,4 @@
-//! Runs the recipes for the proxy that need revocation lists or other programs, and Vault's of `docs/import.md`.
+//! Runs the recipes for the proxy that need revocation lists or other programs.
 
 use std::net::TcpStream;
 
@@ -26,7 +26,7 @@ const VAULT: &str = "vault.internal:8200";
 const CURL: &str = "curl -sS --max-time 60 --noproxy *";
 
 #[test]
-fn an_agent_admits_by_name_and_refuses_by_a_revocation_list_as_written() {
+fn an_agent_refuses_a_caller_with_another_name_as_written() {
     let reader = Reader::with_service(&["4433", "9080", "9081"]);
     reader.create_files();
     for name in ["web-2", "web-3"] {
@@ -39,24 +39,14 @@ peers: [{{id: by-name, transport: quic, address: '127.0.0.1:4433', listen: '127.
         );
         reader.start_with("agent start", name, &config)
     };
-    let by_name = block_with("docs/agents.md", "allow: dns:web-2.internal");
+    let config = block_with("docs/agent-certificates.md", "allow: dns:web-2.internal");
+    let by_name = config.replace("tls/web-1.", "tls/agent.");
+    reader.output_of("certus ca crl --ca tls --output tls/all.crl");
     let server = reader.start_with("agent start", "server", &by_name);
     let (allowed, other) = (caller("web-2", "9080"), caller("web-3", "9081"));
     reader.reach("9080", &allowed);
     assert!(!is_reached(reader.port("9081")), "{}", other.log());
     server.wait_for_log("CT-1108");
-    assert_eq!(server.end(), 0);
-
-    let write_lists = "certus ca crl --ca tls --output tls/all.crl";
-    reader.output_of(write_lists);
-    let listeners = &by_name[by_name.find("\nlisteners:").unwrap()..];
-    let server =
-        reader.start_with("agent start", "server", &(block_with("docs/agents.md", "all.crl") + listeners));
-    reader.reach("9080", &allowed);
-    reader.output_of("certus cert revoke tls/web-2.crt --ca tls");
-    reader.output_of(write_lists);
-    until("the revoked caller is refused", || !is_reached(reader.port("9080")), || server.log());
-    server.wait_for_log("CT-1105");
 }
 
 #[test]
@@ -172,43 +162,6 @@ fn psql_and_postgresql_connect_through_an_agent_as_written() {
     }
 }
 
-/// The test restarts nginx where systemd would reload it.
-#[test]
-fn nginx_refuses_what_the_cluster_revoked_as_written() {
-    if !has_program("nginx") || !has_program("curl") {
-        return;
-    }
-    let mut reader = Reader::with_service(&["7443", "8443"]);
-    reader.substitute("/var/lib/certus/", "");
-    reader.substitute("/etc/nginx/", "");
-    reader.create_files();
-    let _manager = reader.start_manager("");
-    reader.output_of("certus cluster operators create --data-dir m1 --id bob --home bob");
-    reader.output_of("certus cluster bundle --output certus-roots.pem");
-    reader.output_of("umask 077; certus token create > token");
-    let start = "worker start --id web-1 --manager 127.0.0.1:7443 --token-file token";
-    // This nginx is started anew for each request.
-    let publish = block_with("docs/revocation.md", "publish:")
-        .replace("systemctl try-reload-or-restart nginx", "'true'");
-    let worker = reader.start_with(start, "w1", &publish);
-    until("the lists are written", || reader.world.path("certus.crl").exists(), || worker.log());
-
-    let rules = block_with("docs/revocation.md", "ssl_verify_client");
-    let site =
-        format!("listen 127.0.0.1:8443 ssl; {NGINX_CERTIFICATE}\n{rules}\nlocation / {{ return 200; }}");
-    let status = |home: &str| {
-        let _nginx = nginx(&reader.world, reader.port("8443"), &web_server(&reader.here(&site)));
-        let own = format!("--cert {home}/certs/cli/client.crt --key {home}/certs/cli/client.key");
-        let line =
-            format!("{CURL} --cacert tls/ca.crt {own} -o answer -w %{{http_code}} https://127.0.0.1:8443");
-        run(&reader.world, &reader.here(&line)).1
-    };
-    until("nginx accepts bob", || status("bob") == "200", || status("bob"));
-    reader.output_of("certus cert revoke bob");
-    until("nginx refuses bob", || status("bob") == "400", || worker.log());
-    assert_eq!(status("user/.certus"), "200");
-}
-
 #[test]
 fn openssl_finds_the_revocation_list_by_the_url_as_written() {
     if !has_program("openssl") {
@@ -216,7 +169,7 @@ fn openssl_finds_the_revocation_list_by_the_url_as_written() {
     }
     let reader = Reader::with_service(&["7443", "ca.internal:7444"]);
     let manager = reader.start_manager("--public-listen ca.internal:7444");
-    reader.output_of(&block_with("docs/revocation.md", "cluster set --url"));
+    reader.output_of(&block_with("docs/crl.md", "cluster set --url"));
     reader.output_of("certus cluster operators create --data-dir m1 --id bob --home bob");
     reader.output_of("certus cluster bundle --output roots.pem");
     let chain = "bob/certs/cli/client.crt";
@@ -311,19 +264,6 @@ peers:
 }
 
 #[test]
-fn the_imported_root_of_vault_signs_an_intermediate_as_written() {
-    if !has_program("bao") {
-        return;
-    }
-    let reader = Reader::with_vault(&[]);
-    let _bao = reader.start_vault();
-    reader.output_of(&format!("certus ca import https://{VAULT}/pki --output-dir pki"));
-    reader.output_of(&block_with("docs/import.md", "vault write"));
-    reader.output_of("certus cert issue --role server web.internal --ca pki -o web");
-    reader.output_of("certus cert verify web/web.internal.crt --ca pki/ca.crt");
-}
-
-#[test]
 fn nginx_with_the_files_of_a_worker_admits_only_the_named_client_until_it_is_revoked() {
     if !has_program("nginx") || !has_program("curl") {
         return;
@@ -336,7 +276,7 @@ fn nginx_with_the_files_of_a_worker_admits_only_the_named_client_until_it_is_rev
     let start = "worker start --id web-1 --manager 127.0.0.1:7443 --token-file token";
     let worker = reader.start_with(start, "w1", "certificates: [{names: [localhost], dir: /etc/nginx/tls}]");
     let by_list = block_with("docs/programs.md", "ssl_verify_client");
-    let by_ocsp = by_list.replace("ssl_crl", "# ssl_crl") + &block_with("docs/revocation.md", "ssl_ocsp");
+    let by_ocsp = by_list.replace("ssl_crl", "# ssl_crl") + &block_with("docs/crl.md", "ssl_ocsp");
     let status = |own: &str| {
         [&by_list, &by_ocsp].map(|rules| {
             let site = format!("listen 127.0.0.1:8443 ssl;\n{rules}\nlocation / {{ return 200; }}");

@@ -12,6 +12,7 @@ static VALUE: LazyLock<Regex> = LazyLock::new(|| {
         r"\b[0-9a-f]{4,}…[0-9a-f]{2,}\b",
         r"\b[0-9a-fA-F]{2}(:[0-9a-fA-F]{2}){3,}\b",
         r"\b[0-9a-f]{4}( [0-9a-f]{4}){3,}\b",
+        r"whsec_\S+|[A-Za-z0-9+/]{43,}=+",
         r"[\w-]{32,}",
         r"\b[0-9a-fA-F]{8,}\b",
         r"\b[A-Z0-9]{4}-[A-Z0-9]{4}\b",
@@ -26,7 +27,8 @@ static MEASURED: LazyLock<Regex> = LazyLock::new(|| {
         r"\d{4}-\d\d-\d\d",
         r"\b(Mon|Tue|Wed|Thu|Fri|Sat|Sun), \d+ \w+ \d{4}",
         r"\b(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec) +\d+ +[\d:]+( \d{4})?",
-        r"\b\d[\d.,]* (µs|ms|s|min|h|d|days?|[kKMG]i?B|bytes)\b",
+        r"\b(in )?\d[\d.,]* (µs|ms|s|min|h|d|days?|[kKMG]i?B|bytes|rows)( ago)?\b",
+        r"\bnow\b|\(\d+s\)",
         r"\b(pid|process) \d+",
         r"\b(revision |epoch=)[\d.]+",
         r":[3-6]\d{4}\b",
@@ -45,10 +47,18 @@ struct Line<'a> {
 
 fn masked(text: &str) -> Vec<Line<'_>> {
     let mask = |line| Line {
-        text: MEASURED.replace_all(&VALUE.replace_all(line, MASK), "\u{2}").split_whitespace().collect::<Vec<_>>().join(" "),
+        text: MEASURED
+            .replace_all(&VALUE.replace_all(line, MASK), "\u{2}")
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" "),
         values: VALUE.find_iter(line).map(|found| found.as_str()).collect(),
     };
-    text.lines().filter(|line| !line.trim().is_empty()).map(mask).collect()
+    // The number of terminated connections depends on whether a revoked node can report before it stops.
+    text.lines()
+        .filter(|line| !line.trim().is_empty() && !line.contains(" they terminated "))
+        .map(mask)
+        .collect()
 }
 
 impl Line<'_> {
@@ -62,13 +72,17 @@ impl Line<'_> {
         let found = Regex::new(&format!("^({})$", parts.join(").*?("))).unwrap().captures(&real.text)?;
         let masks_before = |offset: usize| real.text[..offset].matches(MASK).count();
         let parts = found.iter().skip(1).flatten();
-        Some(parts.flat_map(|part| real.values[masks_before(part.start())..masks_before(part.end())].to_vec()).collect())
+        Some(
+            parts
+                .flat_map(|part| real.values[masks_before(part.start())..masks_before(part.end())].to_vec())
+                .collect(),
+        )
     }
 }
 
-/// Returns whether a page leaves out a part of the output. Certus prints `…` too, at the end of a list.
+/// Returns whether a page leaves out a part of the output. Certus prints `…` too, at the end of a list or a hash.
 pub(super) fn is_shortened(shown: &str) -> bool {
-    masked(shown).iter().any(|line| line.text.replace(", …", "").contains('…'))
+    masked(shown).iter().any(|line| line.text.replace(", …", "").replace("\u{1}…", "").contains('…'))
 }
 
 /// The real values of this run, by the values that the page shows.
@@ -85,7 +99,8 @@ impl Values {
             let found = real.iter().enumerate().find_map(|(at, real)| Some((at, line.values_in(real)?)));
             let Some((at, values)) = found else { return false };
             real.remove(at);
-            learned.extend(line.values.iter().zip(values).map(|(shown, real)| ((*shown).into(), real.into())));
+            learned
+                .extend(line.values.iter().zip(values).map(|(shown, real)| ((*shown).into(), real.into())));
         }
         if gaps.is_empty() && !real.is_empty() {
             return false;
@@ -132,10 +147,10 @@ mod static_checks {
             ("2 of 2 nodes", "1 of 2 nodes", false),
             ("Revoked web-1", "Revoked web-2", false),
             ("first\n…\nlast", "first\nsecond", false),
-("a 1\nb 2", "b 2\na 1", true),
-("a 1\nb 2", "a 2\nb 1", false),
-("a\na", "a", false),
-("from … to b", "from a to b", true),
+            ("a 1\nb 2", "b 2\na 1", true),
+            ("a 1\nb 2", "a 2\nb 1", false),
+            ("a\na", "a", false),
+            ("from … to b", "from a to b", true),
             ("error CT-1105", "error CT-1108", false),
             ("port 7443", "port 7444", false),
         ];
