@@ -234,7 +234,7 @@ pub enum Refusal {
         root: Sha256,
     },
     /// A rotation of the root is not in the state that the command needs.
-    #[error("the root rotation is not in the state that this needs")]
+    #[error("the root rotation does not allow this step now")]
     RotationState {
         /// The needed state.
         expected: String,
@@ -454,7 +454,9 @@ impl Refusal {
                 .fact("planned", planned_at)
                 .fact("recorded", at)
                 .hint("try again; if it persists, compare the managers' clocks: date -u"),
-            Refusal::AlreadyRevoked { since, .. } => new.fact("revoked", since),
+            Refusal::AlreadyRevoked { since, .. } => new.fact("revoked", since).hint(
+                "nothing is left to do, unless a restore has lost a newer certificate. Revoke that by its file: certus cert revoke FILE",
+            ),
             Refusal::OutOfBounds { allowed, actual, .. } => new.compared(allowed, actual),
             Refusal::OutsideCompany { name, expected } => new.compared(expected, name).hint(
                 "use another name (without a DNS name, the common name counts as one), or ask the external \
@@ -463,7 +465,7 @@ impl Refusal {
             ),
             Refusal::RotationState { expected, actual } => new
                 .compared(expected, actual)
-                .hint("certus cluster status shows whether a rotation is under way; --finish and --undo work only during a rotation"),
+                .hint("a rotation finishes by itself when it is due, so nothing may be left to do: certus cluster status"),
             Refusal::LastNode { node, what } => {
                 new.compared(format!("another active {what}"), "none").hint(format!(
                     "add another {what} first; if only a key of {} has leaked, renew its certificate, then \

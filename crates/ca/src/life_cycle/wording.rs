@@ -61,7 +61,8 @@ impl Effect {
             _ => NAMES_SHOWN,
         };
         // The name of an imported certificate may have line breaks.
-        let names: Vec<_> = self.names.iter().take(shown).map(|name| escape::line(name)).collect();
+        let mut names: Vec<_> = self.names.iter().take(shown).map(|name| escape::line(name)).collect();
+        names.sort();
         let more = if names.len() < self.names.len() { ", …; --json has more" } else { "" };
         let list = names.join(", ") + more;
         match (self.subject.noun(), self.count) {
@@ -148,7 +149,7 @@ fn describe_applications(outcome: Outcome) -> Description {
             Some("let the root sign its CRL: certus cluster root bring-online FILE"),
         ),
         Outcome::ListCannotGrow => (
-            "Applications will learn of the revocation by OCSP only. The CRL cannot be updated, because its manager was removed or its HSM is unreachable",
+            "Applications will accept some revoked certificates unless they use OCSP: the CRL cannot be updated without the manager or HSM that signed them",
             None,
         ),
         Outcome::LosesRoot => (

@@ -271,6 +271,8 @@ impl World {
         let named = certus_ca::finish_waits_for(&self.store, &self.usage(), self.now()).unwrap();
         let mut named: Vec<Name> = named.iter().map(|holder| own_name(&holder.name())).collect();
         named.sort();
+        // A program of an absent worker may still use any of its earlier certificates.
+        named.dedup();
         ensure!(named == waited_for, "the rotation waits for {named:?}, and not for {waited_for:?}");
         ensure!(self.bundle.roots().len() == self.model.trusted().len(), "the rotation did not wait");
         for name in waited_for {

@@ -107,7 +107,7 @@ pub(crate) struct Join {
     /// The join token itself; other users of this machine can see it in the process list
     #[arg(long, value_name = "TOKEN")]
     pub(crate) token: Option<String>,
-    /// Id of the manager, which must match the id in the join token [default: the host name]
+    /// Id of the manager [default: the id in the join token, or the host name]
     #[arg(long, visible_alias = "name", value_name = "ID")]
     pub(crate) id: Option<NodeId>,
     /// The manager's data directory [default: $CERTUS_HOME/manager]

@@ -196,7 +196,9 @@ fn every_command_in_help_and_docs_is_valid() {
     for page in pages.filter(|page| page.extension().is_some_and(|extension| extension == "md")) {
         let name = page.file_name().unwrap().to_string_lossy().into_owned();
         let text = std::fs::read_to_string(&page).unwrap();
-        let fenced = text.split("```").skip(1).step_by(2).flat_map(str::lines);
+        // The tests of the manual run the blocks with a prompt.
+        let blocks = text.split("```").skip(1).step_by(2).filter(|block| !block.starts_with("console"));
+        let fenced = blocks.flat_map(str::lines);
         lines.extend(fenced.map(|line| (name.clone(), line.to_owned())));
     }
     let commands = lines.iter().filter_map(|(name, line)| Some((name, line, shown(line)?)));

@@ -163,11 +163,7 @@ pub(super) fn core_dumps(running: &[Process]) -> Check {
         failure(diagnostic)
     });
     if running.is_empty() {
-        return Check::of(
-            "core dumps",
-            "no daemon is running; each disables them when it starts",
-            Vec::new(),
-        );
+        return Check::skipped("core dumps", "no running daemon was found; name one with --data-dir");
     }
     let seen = Vec::from_iter((!known.is_empty()).then(|| "off".to_owned()));
     with_unchecked("core dumps", seen, on.collect(), running)

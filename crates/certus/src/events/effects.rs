@@ -130,8 +130,10 @@ pub(super) fn lines_with(effects: &[EffectReport], label: &'static str) -> Strin
         let labels = std::iter::once(label).chain(std::iter::repeat(""));
         labels.zip(lines).map(|(label, line)| format!("\n{label:<9} {line}")).collect::<String>()
     };
-    let sentences =
-        effects.iter().filter(|effect| is_shown(effect)).map(|effect| sentence(&effect.clone().into()));
+    let sentences = effects
+        .iter()
+        .filter(|effect| is_shown(effect, effects))
+        .map(|effect| sentence(&effect.clone().into()));
     block("effects", sentences.collect()) + &block(label, remedies)
 }
 
@@ -141,9 +143,11 @@ fn hypothetical(effects: &[EffectReport]) -> Vec<EffectReport> {
 }
 
 /// Returns false for what asks nothing of the operator: unaffected owners, and the managers' own renewals. JSON has them.
-fn is_shown(effect: &EffectReport) -> bool {
+fn is_shown(effect: &EffectReport, all: &[EffectReport]) -> bool {
     match (&effect.subject[..], &effect.outcome[..]) {
         ("manager_port", outcome) => matches!(outcome, "revoked" | "listed"),
+        // The exception says more, and would contradict this.
+        ("verifier", "revoked") => all.iter().all(|other| other.outcome != "list_cannot_grow"),
         (subject, "unchanged") => subject == "verifier",
         _ => true,
     }

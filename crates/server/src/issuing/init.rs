@@ -413,7 +413,9 @@ impl Explain for InitError {
         match self {
             InitError::Exists { path } => Diagnostic::new(error_code::ALREADY_EXISTS, self.to_string())
                 .compared("no manager's data", path.display())
-                .hint("certus manager start runs it; another --data-dir makes a second cluster"),
+                .hint(
+                    "to run this manager: certus manager start. For a new manager, use an empty --data-dir",
+                ),
             InitError::Settings(refusal) => refusal.explain(),
             InitError::Io { error, .. } => {
                 Diagnostic::new(error_code::FILE, self.to_string()).fact("because", error)

@@ -14,7 +14,7 @@ impl List<'_> {
         let (is_planned, until_then) = match self.company {
             Some(CompanyState::Awaited) => (
                 true,
-                "chains still lead to the previous root, for as long as its intermediate CAs are valid. Once the answer is installed, --undo is no longer possible",
+                "the previous root stays in use, for as long as its intermediate CAs are valid. Afterwards you cannot --undo",
             ),
             Some(CompanyState::ThroughFormerRoot) => (
                 true,

@@ -65,11 +65,11 @@ impl List<'_> {
                 "",
             ),
             Task::RepeatLost => step(
-                "repeat the changes that were lost: rules, workloads, SANs, tokens and ACME accounts, and each revocation, block or removal that no node has reported. Your --audit-log has them. Begin with any compromise of a manager or the root, because nodes may be unable to report it: certus manager remove ID --compromised, certus cluster root rotate --compromised",
+                "repeat the changes that you made after the backup; your --audit-log has them. First report any compromise again: certus manager remove ID --compromised, certus cluster root rotate --compromised. Then repeat the revocations and blocks that no worker has reported. Then recreate rules, workloads, SANs, tokens and ACME accounts",
                 "certus approve --restored --dry-run",
             ),
             Task::RepeatMistimed => (
-                "repeat what you did while the clocks were ahead. Tokens and manually issued certificates from that time are unusable, and tokens that seemed to have expired stay expired. Nodes in the state `untrusted` are refused until they have connected and renewed".to_owned(),
+                "repeat what you did while the clocks were ahead. Recreate the tokens and manually issued certificates from that time, and the tokens that expired in it. Nodes in the state `untrusted` renew when they connect".to_owned(),
                 vec!["certus cluster audit --all --since PERIOD".to_owned(), "certus node list".to_owned()],
             ),
             Task::RevokeSignatures => step(&self.revocation_text(cause), ""),
@@ -77,20 +77,20 @@ impl List<'_> {
                 if matches!(cause, Cause::Rotation(root) if !self.lineage.contains(root)) =>
             {
                 step(
-                    "give the current roots to each application whose CA file no worker updates. Applications that trust only the root of an undone or lost rotation refuse the cluster's certificates",
+                    "give the current roots to each application that does not get its files from a worker. Applications that trust only the root of an undone or lost rotation refuse the cluster's certificates",
                     "certus cluster bundle --output ca.crt --force",
                 )
             }
             Task::RootFiles if cause.is_planned() && self.company.is_some() => step(
-                "give the current roots to each application that does not trust the external root CA and whose CA file no worker updates. Once the external CA has signed a new root, no chain leads to the previous root",
+                "give the current roots to your applications, because chains no longer lead to the previous root. Skip those that trust the external root CA, or get their files from a worker",
                 "certus cluster bundle --output ca.crt --force",
             ),
             Task::RootFiles if cause.is_planned() => step(
-                "give the current roots to each application whose CA file no worker updates. After a planned rotation, you have until the previous root expires",
+                "give the current roots to each application that does not get its files from a worker. That is not urgent: the previous root works there until it expires",
                 "certus cluster bundle --output ca.crt --force",
             ),
             Task::RootFiles => step(
-                "give the current root to each application whose CA file no worker updates, and to each ConfigMap certus-root that the managers do not publish. Also replace their CRL files with the output of `certus cluster crl`. Until then the attacker can present certificates that they accept",
+                "give the current root to each application that does not get its files from a worker, and to each ConfigMap certus-root that the managers do not publish. Also replace their CRL files with the output of `certus cluster crl`. Until then the attacker can present certificates that they accept",
                 "certus cluster bundle --output ca.crt --force",
             ),
             Task::Urls => step(
@@ -142,9 +142,9 @@ impl List<'_> {
             Task::Backup => step(
                 match cause {
                     Cause::Rotation(_) => {
-                        "on a manager's machine, make a backup: an older backup would restore a different root"
+                        "on a manager's machine, make a backup: older backups do not have the current root"
                     }
-                    _ => "on a manager's machine, make a backup. A backup from before the tasks above does not count",
+                    _ => "on a manager's machine, make a backup after the other tasks are done",
                 },
                 "certus cluster backup FILE --data-dir DIR",
             ),

@@ -12,7 +12,7 @@ const RESTART_PODS: &str =
     "restart these pods, so that they get new certificates: kubectl delete pod -n NAMESPACE NAME";
 const ISSUE_AGAIN: &str =
     "replace each manually issued certificate: certus cert sign --cluster, or certus cert issue --cluster";
-const REVOKED_NODE: &str = "Revoked {}. Each node will enforce that once it learns of it";
+const REVOKED_NODE: &str = "Revoked {}. Each node refuses the certificates once it learns of the revocation";
 const TO_CHECK: &str = "{} will stay valid, and should be checked";
 
 pub(super) fn describe(kind: HolderKind, outcome: Outcome) -> Description {
@@ -20,7 +20,7 @@ pub(super) fn describe(kind: HolderKind, outcome: Outcome) -> Description {
         (Outcome::Revoked, Manager) => (
             REVOKED_NODE,
             Some(
-                "wherever only a revoked manager's address is configured, enter another: offline nodes, operators, ACME clients, `cluster set --url`",
+                "replace the revoked manager's address in offline nodes, operators' settings, ACME clients and `cluster set --url`",
             ),
         ),
         (Outcome::Revoked, Worker | Pod | Operator | JoiningManager | Adopted | Workload) => {
@@ -143,7 +143,7 @@ pub(super) fn describe(kind: HolderKind, outcome: Outcome) -> Description {
 
         (Outcome::GrantChanged, _) => ("Changed the permission level of {}", None),
         (Outcome::Follows, Operator) => (
-            "{} will get the current roots at the next command. Until then, applications may refuse the old chain in the operator's files",
+            "{} will get the current roots at the next certus command. Until then, applications may refuse that operator's certificate chain",
             None,
         ),
         (Outcome::Follows, _) => {

@@ -110,7 +110,7 @@ remaining managers, and compare their Raft logs with --dry-run. Then run the com
 with the highest term; if terms are equal, on the one with the highest log entry. Entries that only
 the lost managers had are gone.
 
-If a lost manager started again, there would be two clusters with one name. So the command refuses
+If a lost manager started again, you would have two clusters with one name. So the command refuses
 while one of them answers. If a lost machine may boot again, run `systemctl disable --now
 certus-manager` there.
 

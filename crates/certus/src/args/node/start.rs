@@ -121,7 +121,7 @@ pub(crate) struct StartWorker {
     /// https:PORT/PATH or grpc:PORT/SERVICE; may be repeated
     #[arg(long, value_name = "PORT[/PATH]")]
     pub(crate) probe: Vec<certus_kubernetes::probes::Probe>,
-    /// Id of the node [default: the host name]
+    /// Id of the node [default: the id in the join token, or the host name]
     #[arg(long, visible_alias = "name", value_name = "ID")]
     pub(crate) id: Option<NodeId>,
     /// Warn after this time without a manager; replaces the configuration's value

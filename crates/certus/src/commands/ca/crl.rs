@@ -173,7 +173,7 @@ fn report_text(report: &Report, crl: &CaCrl, all_lists: Option<PathBuf>, cron: O
     lines.push(format!("next  copy {} to the servers and clients: {CRL_SETTINGS}", in_shell(&file)));
     if let Some(line) = cron {
         lines.push(
-            "      to renew the CRLs, add this line to cron; append && and your commands to copy and reload:"
+            "      add this line to cron, followed by your commands that copy the CRLs and reload:"
                 .to_owned(),
         );
         lines.push(format!("      {line}"));
@@ -199,7 +199,7 @@ pub(crate) fn enforcing_steps(command: &str, named: &Path) -> [String; 3] {
         format!("{command}   creates the CRLs, and prints the cron line that renews them"),
         format!("then copy {} to every host, now and after each renewal", in_shell(&named.join(ALL_LISTS))),
         format!(
-            "once, on each host: add `crl: {ALL_LISTS}` to `tls`, with its path there, and reload (nginx: ssl_crl, and reload each time)"
+            "on each Certus node, set `crl: {ALL_LISTS}` in `tls`, with its full path. nginx needs ssl_crl, and a reload after each copy"
         ),
     ]
 }

@@ -302,7 +302,7 @@ fn report_text(
         parts.push(format!("nothing to renew{next}"));
     }
     let copy = (!report.made.is_empty())
-        .then(|| "copy them to their hosts, and reload the applications there".to_owned());
+        .then(|| "copy the renewed files to their hosts, and reload the applications there".to_owned());
     let steps: Vec<String> = copy.into_iter().chain(list_step).collect();
     if !steps.is_empty() {
         parts.push(format!("next  {}", steps.join("\n      ")));

@@ -82,6 +82,8 @@ pub(crate) async fn run(context: &Context, verify: Verify) -> Result<Exit, Diagn
     let (chain, remark) = verified
         .and_then(|(chain, remark)| trust.check_revocations(&chain.path).map(|()| (chain, remark)))
         .map_err(|error| error.explain().fact("file", &shown))?;
+    let is_checked = !crls.is_empty() || trust.has_revocations();
+    let unchecked = if is_checked { "" } else { "\nnote    revocation was not checked: add --crl FILE" };
     let report = Report {
         valid: true,
         at: at.to_string(),
@@ -91,7 +93,9 @@ pub(crate) async fn run(context: &Context, verify: Verify) -> Result<Exit, Diagn
         remark: remark.as_ref().map(|remark| remark.explain().to_string()),
         unusable_roots: trust.unusable,
     };
-    context.terminal.report(&report, || report_text(&shown, &chain, remark.as_ref(), at, trust.named_by));
+    context
+        .terminal
+        .report(&report, || report_text(&shown, &chain, remark.as_ref(), at, trust.named_by) + unchecked);
     Ok(Exit::Done)
 }
 
@@ -153,7 +157,7 @@ fn report_text(
         };
         lines.push(format!("{word:<6}  {}, until {}", cert.subject, format::expiry(cert.not_after, at)));
     }
-    lines.push(format!("valid   until {}, {}", chain.not_after, chain.not_after.relative_to(at)));
+    lines.push(format!("expires {}, {}", chain.not_after, chain.not_after.relative_to(at)));
     match roots_by {
         "environment" => lines.push("roots   those that CERTUS_CA_BUNDLE names".to_owned()),
         "system" => lines.push("roots   those of this machine".to_owned()),

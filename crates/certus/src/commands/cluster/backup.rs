@@ -135,7 +135,7 @@ pub(crate) fn file_or_newest(path: &Path, passphrase: &Passphrase) -> Result<Pat
     })
 }
 
-/// Formats cluster, epoch, time and manager of a backup.
+/// Formats cluster, time and manager of a backup.
 pub(crate) fn what(backup: &backup::Backup) -> String {
     let unconfirmed = backup.unconfirmed_since().map_or_else(String::new, |since| {
         format!(
@@ -144,8 +144,8 @@ pub(crate) fn what(backup: &backup::Backup) -> String {
         )
     });
     format!(
-        "cluster   {}   generation {}, revision {}\nmade      {}   of {}, by certus {}{unconfirmed}",
-        backup.cluster, backup.generation, backup.revision, backup.made_at, backup.manager, backup.version
+        "cluster   {}\nmade      {}   of {}, by certus {}{unconfirmed}",
+        backup.cluster, backup.made_at, backup.manager, backup.version
     )
 }
 

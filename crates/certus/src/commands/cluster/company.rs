@@ -117,8 +117,7 @@ pub(super) async fn request(context: &Context, args: RequestRoot) -> Result<Exit
         subject: root.subject.clone(),
         root_key_hash: root.key_hash().to_string(),
         ask_for: vec![
-            "a subordinate CA with a path length of 1 or more, marked critical; 0 cannot work, because each \
-             manager has an intermediate CA".to_owned(),
+            "a subordinate CA with a path length of 1 or more, marked critical, because each manager has an intermediate CA".to_owned(),
             format!("the subject unchanged, and no SAN: {}", root.subject),
             format!("the subject key identifier {}", key_id.join(":")),
             "the key usages keyCertSign and cRLSign; no extended key usage, or both serverAuth and clientAuth".to_owned(),
@@ -210,7 +209,7 @@ pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Ex
     request.set_step(Step::Complete);
     let reply = managers.company_root(request).await?;
     let mut next = vec![
-        "check the applications that accept any client under the external root: they now accept every node"
+        "applications that trust the external root now accept every node as a client: check that they restrict names"
             .to_owned(),
         "make a backup: older ones lack the signature".to_owned(),
     ];

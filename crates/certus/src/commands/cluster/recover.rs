@@ -81,15 +81,8 @@ pub(crate) async fn run(context: &Context, args: Recover) -> Result<Exit, Diagno
         effects: EffectReport::all(&recovered.preview.effects),
         steps: steps::data(&recovered.checklist.steps),
     };
-    let text = || {
-        format!(
-            "recovered {}   now the only voter\nnow       generation {}, revision {}{}",
-            report.manager,
-            report.generation,
-            report.revision,
-            effects::lines(&report.effects)
-        )
-    };
+    let text =
+        || format!("recovered {}   now the only voter{}", report.manager, effects::lines(&report.effects));
     context.terminal.report(&report, text);
     context.terminal.info(&format!(
         "\nnext      certus manager start --data-dir {}\nthen      certus approve --restored   records the certificates and revocations that only nodes know{}",
@@ -121,7 +114,7 @@ fn preview_text(preview: &RecoveryPreview) -> String {
             .to_owned(),
     );
     lines.push(
-        "warning   never start a lost manager again: there would be two clusters with one name.".to_owned(),
+        "warning   never start a lost manager again: you would have two clusters with one name.".to_owned(),
     );
     lines.push("          Run `systemctl disable --now certus-manager` on their machines".to_owned());
     lines.join("\n")

@@ -298,7 +298,6 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
             }
         },
         what(&restored.backup) + &if report.dry_run { lacks(&restored.backup) } else { String::new() },
-        format!("now       generation {}, revision {}", report.generation, report.revision),
         format!("manager   {}", report.manager),
         format!(
             "tokens    {} invalidated: no new node or ACME client can use them",

@@ -268,8 +268,7 @@ fn notes(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
         Step::Begin => {
             if is_awaited(reply) {
                 add(
-                    "renew nothing for the new root before `root complete`: until then, renewals stay below \
-                     the previous root",
+                    "wait with renewals until `root complete`: before that, they still use the previous root",
                 );
             }
             for root in &reply.unreachable_roots {
@@ -281,7 +280,7 @@ fn notes(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
         }
         Step::Finish if reply.waits_for > 0 => {
             add("the rotation finishes by itself once those certificates are replaced or have expired; \
-                 `certus cluster status` lists them, and the `certificates` entries that you must fix");
+                 `certus cluster status` lists them");
             add(
                 "to finish now and invalidate those certificates: certus cluster root rotate --finish --force",
             );

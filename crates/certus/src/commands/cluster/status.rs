@@ -245,7 +245,10 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         line("manager", format!("{manager}   {}", manager_text(status, manager, now)));
     }
     let connected = status.connected_count.max(status.connected.len() as u64);
-    line("nodes", format!("{} with operators; workers connected: {connected}", status.nodes));
+    line(
+        "nodes",
+        format!("{} in all, counting operators; {} connected", status.nodes, count(connected, "worker")),
+    );
     let behind: Vec<String> = status
         .connected
         .iter()
@@ -276,7 +279,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         line(
             "unknown",
             format!(
-                "the failing calls of nodes that are connected to manager {}",
+                "the connection failures of nodes that are connected to manager {}",
                 format::short_node(manager)
             ),
         );

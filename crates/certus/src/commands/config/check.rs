@@ -257,7 +257,7 @@ fn tls(plaintext: bool, tls: &TlsSpec, has_callers: bool) -> String {
         (true, Mtls::Required, _) => "mutual TLS".to_owned(),
         (true, Mtls::Permissive { until }, _) => format!("mutual TLS, plaintext until {until}"),
         (true, Mtls::Off, _) => "TLS".to_owned(),
-        (false, _, true) => "verified TLS".to_owned(),
+        (false, _, true) => "TLS, server verified".to_owned(),
         (false, _, false) => "TLS".to_owned(),
     }
 }

@@ -83,7 +83,7 @@ pub(crate) fn report_text(request: &RequestDetails) -> String {
 fn proof(request: &RequestDetails) -> String {
     let algorithm = &request.signature_algorithm;
     match request.proof {
-        Proof::Accepted => "signed with this key; the other fields are not proven".to_owned(),
+        Proof::Accepted => "the requester holds this key; check the names yourself".to_owned(),
         Proof::NotAccepted if !request.key.is_accepted => format!("signed with this key ({algorithm})"),
         Proof::NotAccepted => {
             format!("signed with this key ({algorithm}), but the algorithm is not accepted")

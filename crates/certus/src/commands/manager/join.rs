@@ -98,10 +98,8 @@ pub(crate) async fn run(context: &Context, join: Join) -> Result<Exit, Diagnosti
         data_dir: data_dir.display().to_string(),
         unlock_key: printed,
     };
-    let text = format!(
-        "joined    {}   number {}\nmanager   {}, data in {}",
-        report.manager, report.member, report.address, report.data_dir
-    );
+    let text =
+        format!("joined    {}\nmanager   {}, data in {}", report.manager, report.address, report.data_dir);
     let again =
         "remove the manager (certus manager remove ID), delete its data directory, and let it join again";
     report_with_key(context, &report, text, report.unlock_key.as_deref(), again)?;

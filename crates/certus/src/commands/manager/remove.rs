@@ -157,7 +157,7 @@ fn removal_text(reply: &v1::RemoveManagerReply) -> String {
     let manager = format::short_node(&reply.node);
     let certificates = count(reply.leaves, "certificate");
     let renewed = match reply.leaves {
-        0 => "no node needs a certificate from another manager".to_owned(),
+        0 => "no certificates that nodes still use".to_owned(),
         1 => format!("{certificates} that it signed is renewed at another manager"),
         _ => format!("{certificates} that it signed are renewed at other managers"),
     };
@@ -183,8 +183,7 @@ fn planned_text(reply: &v1::RemoveManagerReply, is_root_in_token: bool) -> Strin
              replace the root: certus cluster root rotate --compromised --yes"
         }
     };
-    let backups =
-        "its backups become useless once its intermediate CAs have retired: make one on another manager";
+    let backups = "make a backup on another manager: this manager's backups stop working when its intermediate CAs retire";
     format!("{}\nroot      {root}\nbackups   {backups}", removal_text(reply))
 }
 
@@ -206,7 +205,7 @@ mod tests {
         assert!(text.contains("If others get its disk") && text.contains("cluster root rotate"), "{text}");
         let text = planned_text(&reply(false, 0), false);
         assert!(text.contains("it could not decrypt"), "{text}");
-        assert!(text.contains("issued    no node needs a certificate from another manager\n"), "{text}");
+        assert!(text.contains("issued    no certificates that nodes still use\n"), "{text}");
         let text =
             removal_text(&v1::RemoveManagerReply { removed_at: Some(1_764_000_000), ..reply(true, 0) });
         assert!(text.starts_with("distrusted m2: ") && text.contains("removed   2025-"), "{text}");

@@ -144,8 +144,7 @@ fn block_note(create: &Create, name: &str, block: &v1::Block) -> String {
              attacker can get JWTs of this subject, revoke this token now"
         ),
         (false, _) => format!(
-            "{name} is blocked{}; only a join with this token removes the block. For a replacement that \
-             joins by a rule, add its --issuer and --subject",
+            "{name} is blocked{} until it joins with this token. If the new node joins by OIDC instead, add --issuer and --subject",
             if is_stolen { " as compromised" } else { "" }
         ),
     }

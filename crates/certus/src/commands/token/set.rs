@@ -35,8 +35,7 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
                 unreachable\napplies   "
             }
             false => {
-                "removed   certificates with these SANs are revoked. A worker's own certificate is \
-                revoked after its renewal, which is due now\napplies   other changes "
+                "removed   certificates with these SANs are revoked. Each worker renews its own certificate first\napplies   other changes "
             }
         };
         format!(

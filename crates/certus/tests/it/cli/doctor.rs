@@ -74,7 +74,7 @@ fn an_empty_machine_has_no_findings() {
     let checks: Vec<&str> =
         report["checks"].as_array().unwrap().iter().map(|check| check["name"].as_str().unwrap()).collect();
     assert_eq!(checks, CHECKS);
-    for name in CHECKS.iter().filter(|name| **name != "core dumps") {
+    for name in CHECKS {
         assert_eq!(outcome(&report, name).0, "skipped", "{report:#}");
     }
 }

@@ -145,7 +145,7 @@ fn a_node_is_removed_with_its_certificates_but_a_manager_is_not() {
     let said = world.run(&["node", "remove", "web-2"]).failed(2, "CT-5101").stderr;
     assert!(said.contains("certus node remove web-2 --yes"), "{said}");
     let said = world.run(&["node", "remove", "web-2", "--yes", "--wait"]).ok().stdout;
-    assert!(said.starts_with("removed   web-2   1 certificate revoked   revision "), "{said}");
+    assert!(said.starts_with("removed   web-2   1 certificate revoked\n"), "{said}");
     assert!(said.contains("certus token create --id web-2 --replace"), "{said}");
     assert!(said.contains("enforced  by 1 of 1 connected node"), "{said}");
     assert_eq!(node.ended(), 1);

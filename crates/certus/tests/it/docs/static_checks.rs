@@ -222,7 +222,7 @@ fn every_command_in_the_manual_is_known() {
             }
         }
     }
-    assert!(unknown.is_empty() && tried > 200, "{tried} tried\n{unknown}");
+    assert!(unknown.is_empty() && tried > 400, "{tried} tried\n{unknown}");
 }
 
 /// Returns the commands of a page, in blocks and in the text, without shell syntax.
@@ -236,7 +236,7 @@ fn commands(page: &Path) -> Vec<String> {
             found.extend(part.lines().flat_map(|line| line.split("; ")));
         }
     }
-    let ends = ["  #", " 2> ", " > ", " >> ", " | ", " …", ")"];
+    let ends = ["  #", " 2> ", " > ", " >> ", " |", " …", ")"];
     let end = |command: &str| ends.iter().filter_map(|end| command.find(end)).min().unwrap_or(command.len());
     let commands = found.iter().filter_map(|command| command[..end(command)].strip_prefix("certus "));
     commands.map(|command| command.trim().to_owned()).collect()
@@ -263,9 +263,12 @@ fn value(begun: &[String], word: &str) -> String {
     let option = begun.last().map(String::as_str).unwrap_or_default();
     match (option, word) {
         ("--listen" | "--metrics-listen", "ADDR") => "127.0.0.1:7443",
-        ("revoke" | "set", "ID") if begun[0] == "token" => "0123456789ab",
+        ("revoke" | "set", "ID" | "KEY_ID") if begun[0] == "token" => "0123456789ab",
+        ("--url", "x") => "http://ca.internal",
         ("--token", "ID") => "0123456789ab",
         ("--ca-key" | "--root-key" | "--issuer-key", "x") => "pkcs11:object=x",
+        (_, "URI") => "pkcs11:object=x",
+        (_, "HOST:PORT") => "127.0.0.1:53",
         (_, "DN") => "CN=x",
         (_, "GRANT") => "read",
         (_, "ROLE") => "worker",

@@ -104,7 +104,7 @@ fn ended_urls(step: Step) -> v1::Effect {
         text: format!(
             "URLs with the fingerprint of {root} will no longer work for logins, CI jobs and new machines"
         ),
-        remedy: Some("replace such URLs with the current one: certus cluster status".to_owned()),
+        remedy: Some("give logins, CI jobs and new machines the URL from certus cluster status".to_owned()),
         ..v1::Effect::default()
     }
 }

@@ -220,9 +220,7 @@ fn notes(tool: Tool, imported: &Imported, now: UnixTime) -> Vec<String> {
         .map_or(0, |(start, end)| end.secs_since(start) / i64::from(Lifetime::from_days(1).secs()));
     if days > i64::from(DEFAULT_LIFETIME.secs() / Lifetime::from_days(1).secs()) {
         notes.push(format!(
-            "a CRL of the source is valid for {days} days, but `ca crl` signs for {DEFAULT_LIFETIME} unless \
-             you add --lifetime. OpenVPN and nginx refuse every client once the CRL expires, so run `ca \
-             crl` from cron"
+            "new CRLs last {DEFAULT_LIFETIME} by default, not {days} days as before. Run `ca crl` from cron, because OpenVPN and nginx refuse every client once a CRL expires"
         ));
     }
     notes

@@ -234,7 +234,7 @@ pub(super) fn keep_safe(init: &CaInit) -> String {
         }
         _ => {
             format!(
-                "keep {key} offline; it is only needed to make more certificates. Once you revoke one, `ca crl` needs it every night"
+                "keep {key} offline. You need it to issue certificates, and after a revocation to renew the CRL every night"
             )
         }
     }

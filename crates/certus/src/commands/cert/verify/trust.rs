@@ -121,6 +121,11 @@ impl Trust {
         Ok(())
     }
 
+    /// Returns whether a CA directory was given, which knows its revocations.
+    pub(super) fn has_revocations(&self) -> bool {
+        !self.inventories.is_empty()
+    }
+
     /// Checks a path, leaf first, against the revocations of the CA directories.
     pub(super) fn check_revocations(&self, path: &[Certificate]) -> Result<(), ChainRejection> {
         let named = |name: &[u8]| self.cas.iter().filter(|ca| ca.subject_der == name).cloned().collect();

@@ -71,14 +71,13 @@ fn the_reference_reads_the_metrics_and_failures_of_a_worker_as_written() {
     if !has_program("curl") {
         return;
     }
-    let mut reader = Reader::new(&["7443"]);
+    let mut reader = Reader::new(&["7443", "9744"]);
     for (old, new) in [("sudo -u certus ", ""), ("/var/lib/certus/", ""), ("DIR", "worker")] {
         reader.substitute(old, new);
     }
     let _manager = reader.start_manager("");
     reader.output_of("certus token create --id web-1 > token");
-    let start =
-        "exec certus worker start --manager 127.0.0.1:7443 --token-file token --id web-1 --data-dir worker";
+    let start = "exec certus worker start --manager 127.0.0.1:7443 --token-file token --id web-1 --data-dir worker --metrics-listen 127.0.0.1:9744";
     let _worker = reader.start(start, "worker");
     assert!(reader.run_block("docs/reference/metrics.md", "--unix-socket").contains("certus_cluster_info"));
     reader.run_block("docs/reference/alerts.md", "certus node failures");

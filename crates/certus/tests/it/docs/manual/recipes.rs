@@ -218,7 +218,8 @@ mod static_checks {
     fn every_configuration_for_services_passes_the_check() {
         let reader = Reader::with_service(&[]);
         reader.create_files();
-        let pages = ["services", "agents", "lets-encrypt", "vault", "jwt", "migrate-to-mtls", "crl"];
+        let pages =
+            ["services", "agents", "lets-encrypt", "vault", "jwt", "migrate-to-mtls", "crl", "workloads"];
         let all = pages.iter().flat_map(|page| blocks(&format!("docs/{page}.md")));
         let configs: Vec<String> =
             all.filter(|block| block.language == "yaml").map(|block| block.text).collect();

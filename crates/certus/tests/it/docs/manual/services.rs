@@ -27,7 +27,7 @@ const CURL: &str = "curl -sS --max-time 60 --noproxy *";
 
 #[test]
 fn an_agent_refuses_a_caller_with_another_name_as_written() {
-    let reader = Reader::with_service(&["4433", "9080", "9081"]);
+    let reader = Reader::with_service(&["9443", "9080", "9081"]);
     reader.create_files();
     for name in ["web-2", "web-3"] {
         reader.output_of(&format!("certus cert agent {name} --dns {name}.internal --ca tls"));
@@ -35,7 +35,7 @@ fn an_agent_refuses_a_caller_with_another_name_as_written() {
     let caller = |name: &str, listen: &str| {
         let config = format!(
             "tls: {{ca: tls/ca.crt, cert: tls/{name}.crt, key: tls/{name}.key, strict: true, mtls: true}}
-peers: [{{id: by-name, transport: quic, address: '127.0.0.1:4433', listen: '127.0.0.1:{listen}'}}]"
+peers: [{{id: by-name, transport: tcp, address: '127.0.0.1:9443', listen: '127.0.0.1:{listen}'}}]"
         );
         reader.start_with("agent start", name, &config)
     };
@@ -236,7 +236,7 @@ fn an_agent_gets_its_certificate_from_vault_as_written() {
     let reader = Reader::with_vault(&["9443", "9080"]);
     let bao = reader.start_vault();
     bao.run(&["auth", "enable", "approle"]);
-    reader.output_of(&block_with("docs/vault.md", "vault write"));
+    reader.output_of(&block_with("docs/vault.md", "vault write pki/roles"));
     let secret = bao.run(&["write", "-f", "-field=secret_id", "auth/approle/role/certus/secret-id"]);
     reader.world.write_secret("secret-id", &secret);
     let role_id = bao.run(&["read", "-field=role_id", "auth/approle/role/certus/role-id"]);
