@@ -454,9 +454,7 @@ impl Refusal {
                 .fact("planned", planned_at)
                 .fact("recorded", at)
                 .hint("try again; if it persists, compare the managers' clocks: date -u"),
-            Refusal::AlreadyRevoked { since, .. } => new.fact("revoked", since).hint(
-                "nothing is left to do, unless a restore has lost a newer certificate. Revoke that by its file: certus cert revoke FILE",
-            ),
+            Refusal::AlreadyRevoked { since, .. } => new.fact("revoked", since),
             Refusal::OutOfBounds { allowed, actual, .. } => new.compared(allowed, actual),
             Refusal::OutsideCompany { name, expected } => new.compared(expected, name).hint(
                 "use another name (without a DNS name, the common name counts as one), or ask the external \

@@ -195,7 +195,7 @@ impl List<'_> {
         if !admins.is_empty() {
             let ids = Vec::from_iter(admins.iter().map(|admin| admin.id.to_string()));
             let text = format!(
-                "confirm each admin from the backup who should keep access ({}), and remove the others: certus cluster operators remove ID. Only a confirmed or new admin can do this. If there is none, first run on a manager's machine: certus cluster operators create",
+                "confirm the admins from the backup ({}), or remove them: certus cluster operators remove ID. If you may not, first make a new admin on a manager's machine: certus cluster operators create",
                 named(&ids)
             );
             let grants = Vec::from_iter(

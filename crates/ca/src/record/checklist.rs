@@ -49,7 +49,7 @@ impl fmt::Display for Cause {
             Cause::Rotation(_) => f.write_str("the root rotation"),
             Cause::Restore => f.write_str("the restore"),
             Cause::Recovery => f.write_str("the recovery"),
-            Cause::Clock => f.write_str("the wrong clocks"),
+            Cause::Clock => f.write_str("the correction of the clocks"),
             Cause::Signature => f.write_str("the change of the external CA's signature"),
         }
     }

@@ -160,7 +160,7 @@ pub(crate) fn enforced(reply: &v1::EnforcementReply, now: UnixTime) -> String {
             .cut_after_us
             .map_or_else(String::new, |after| format!(" after {}", format::duration(after.into())));
         let cut = count(reply.cut.into(), "live connection");
-        lines.push(format!("          they terminated {cut}{after}, including those to managers"));
+        lines.push(format!("          they terminated {cut}{after} (connections to managers count too)"));
     }
     for (label, why) in limits.iter().take(GAPS_SHOWN) {
         lines.push(format!("{label:<9} {}", why.message));

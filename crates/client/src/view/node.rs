@@ -32,7 +32,7 @@ pub fn admission_text(admission: &v1::Admission) -> String {
         format!("rule {}", admission.rule)
     };
     let state = if admission.may_renew { "" } else { " (removed or suspended: it gives no new certificate)" };
-    format!("{rule}{state}, as {} of {}", admission.subject, admission.issuer)
+    format!("{rule}{state}; JWT subject {}, issuer {}", admission.subject, admission.issuer)
 }
 
 /// Says what the state of a node means.

@@ -43,7 +43,7 @@ pub fn held_admins(restore: &v1::RestoreState) -> Option<Diagnostic> {
         .chain(rules.map(|rules| format!("every admin of the join rules {rules}")))
         .collect();
     let message = format!(
-        "these admins may have been removed after the backup, so they have only the permission level operate until they are confirmed: {}",
+        "these admins have only the permission level operate until you confirm them: {}",
         who.join(", and ")
     );
     let hint = format!(

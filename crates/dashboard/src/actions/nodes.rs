@@ -134,7 +134,7 @@ fn enforced(reply: &v1::EnforcementReply) -> Vec<Message> {
     };
     let connected = count(reply.connected.into(), "connected node");
     let text = format!(
-        "Enforced at {} of {connected}. Terminated {}, including those to managers.",
+        "Enforced at {} of {connected}. Terminated {} (connections to managers count too).",
         reply.enforced,
         count(reply.cut.into(), "live connection")
     );

@@ -50,7 +50,7 @@ impl List<'_> {
                 },
             ),
             Task::Review => (
-                "look for changes that the attacker made: nodes, certificates, SANs in tokens, settings and removed blocks. Choose a PERIOD, such as 3d, that reaches back to the compromise. To undo them: certus node remove NODE, certus cert revoke SERIAL, certus token set ID --remove-san NAME, certus cluster set, certus block add NAME".to_owned(),
+                "find what the attacker changed. For PERIOD, give the time since the compromise, such as 3d. Undo each change with certus node remove NODE, certus cert revoke SERIAL, certus token set ID --remove-san NAME, certus cluster set, certus block add NAME".to_owned(),
                 vec!["certus node list".to_owned(), "certus cluster audit --all --since PERIOD".to_owned()],
             ),
             Task::LostWorkers => step(
@@ -65,7 +65,7 @@ impl List<'_> {
                 "",
             ),
             Task::RepeatLost => step(
-                "repeat the changes that you made after the backup; your --audit-log has them. First report any compromise again: certus manager remove ID --compromised, certus cluster root rotate --compromised. Then repeat the revocations and blocks that no worker has reported. Then recreate rules, workloads, SANs, tokens and ACME accounts",
+                "repeat the changes that were lost, which your --audit-log lists. Begin with any use of --compromised, then revocations and blocks",
                 "certus approve --restored --dry-run",
             ),
             Task::RepeatMistimed => (

@@ -155,8 +155,7 @@ fn whom(rule: &v1::AdmissionRule) -> String {
     let claims = Vec::from_iter(rule.claims.iter().map(format::claim)).join(", and ");
     let with = if claims.is_empty() { "" } else { " with " };
     format!(
-        "this rule enrols everybody who gets a JWT from {}{with}{claims}. If that identity provider also \
-         serves other organizations, one claim must name yours",
+        "this rule accepts everybody who gets a JWT from {}{with}{claims}. If other organizations use that provider too, add a claim that names yours",
         rule.issuer
     )
 }

@@ -134,16 +134,18 @@ pub(super) fn describe(rule: &v1::AdmissionRule) -> String {
     let lifetime = Lifetime::from_secs(rule.lifetime_secs);
     if rule.issuer == KUBERNETES {
         let value = |at: usize| rule.claims.get(at).map_or("*", |claim| &claim.value);
-        lines.push(("enrols", format!("pods of the service account {}/{}", value(0), value(1))));
+        lines.push(("accepts", format!("pods of the service account {}/{}", value(0), value(1))));
         lines.extend(
             requires_review(rule).then(|| ("requires", "TokenReview, at each join and renewal".to_owned())),
         );
-        lines.push(("as", format!("worker POD.{}, for {lifetime}", value(0))));
+        lines.push(("issues", format!("a certificate for worker/POD.{}, valid for {lifetime}", value(0))));
     } else {
         let keys = if rule.keys.is_empty() { "" } else { ", verified with fixed keys" };
         let audience = if rule.for_people { "client id" } else { "audience" };
-        lines
-            .push(("enrols", format!("JWTs of {} with the {audience} {}{keys}", rule.issuer, rule.audience)));
+        lines.push((
+            "accepts",
+            format!("JWTs issued by {} with the {audience} {}{keys}", rule.issuer, rule.audience),
+        ));
         lines.extend(rule.claims.iter().map(|one| ("claim", claim(one))));
         if rule.id.contains("{email}") || rule.claims.iter().any(|claim| claim.name == "email") {
             lines.push(("claim", "email_verified=true".to_owned()));
@@ -153,9 +155,12 @@ pub(super) fn describe(rule: &v1::AdmissionRule) -> String {
         } else {
             String::new()
         };
-        lines.push(("as", format!("{} {}{grant}, for {lifetime}", rule.role, rule.id)));
+        lines.push((
+            "issues",
+            format!("a certificate for {}/{}{grant}, valid for {lifetime}", rule.role, rule.id),
+        ));
     }
-    lines.extend(is_shared(rule).then(|| ("shared", "one JWT enrols any number of nodes".to_owned())));
+    lines.extend(is_shared(rule).then(|| ("shared", "any number of nodes can join with one JWT".to_owned())));
     lines.extend(rule.redirects.iter().map(|uri| ("redirect", uri.clone())));
     lines.extend((!rule.scopes.is_empty()).then(|| ("scopes", rule.scopes.join(", "))));
     lines.extend(

@@ -170,7 +170,10 @@ fn report_text(report: &Report, crl: &CaCrl, all_lists: Option<PathBuf>, cron: O
         lines.push(format!("wrote {}   {}", out.display(), count(all().count() as u64, "CRL")));
     }
     let Some(file) = crl.out.clone().or(all_lists) else { return lines.join("\n") };
-    lines.push(format!("next  copy {} to the servers and clients: {CRL_SETTINGS}", in_shell(&file)));
+    lines.push(format!(
+        "next  copy {} to the servers and clients, and name it in {CRL_SETTINGS}",
+        in_shell(&file)
+    ));
     if let Some(line) = cron {
         lines.push(
             "      add this line to cron, followed by your commands that copy the CRLs and reload:"
@@ -182,7 +185,7 @@ fn report_text(report: &Report, crl: &CaCrl, all_lists: Option<PathBuf>, cron: O
 }
 
 /// The settings by which verifiers load a CRL.
-const CRL_SETTINGS: &str = "`crl` in `tls` of a Certus node, ssl_crl of nginx";
+const CRL_SETTINGS: &str = "`tls.crl` (Certus) or `ssl_crl` (nginx)";
 
 /// Returns the `ca crl` command with the options that this CA needs. `needs_key` is set if the signing CA's key is
 /// offline.

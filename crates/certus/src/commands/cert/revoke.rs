@@ -88,6 +88,10 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
         Err(error) if error.code == error_code::ALREADY_REVOKED => {
             // Users who repeat the command may believe that this was the only certificate with the name.
             let others = same_name::still_valid(context, &managers, &object).await;
+            let error = match managers.status().await.is_ok_and(|status| status.restore.is_some()) {
+                true => error.hint("a restore may have lost a newer certificate with this name. Revoke that by its file: certus cert revoke FILE"),
+                false => error,
+            };
             return Err(others.iter().fold(error, |error, cert| error.fact("valid", cert.text(now))));
         }
         reply => reply.map_err(with_lost_token)?,

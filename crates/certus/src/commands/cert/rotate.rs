@@ -79,7 +79,7 @@ async fn notify_node(context: &Context, name: &str) -> Result<Exit, Diagnostic> 
     if let Some(service) = reply.service {
         let report = RequestedReport { service };
         let when = match reply.node.as_str() {
-            "" => "its ACME client renews at its next check, if the client supports ACME Renewal Information"
+            "" => "managers and workers renew it now. An ACME client renews at its next check, if it supports ARI"
                 .to_owned(),
             _ => "connected workers renew it now, and offline workers when they reconnect".to_owned(),
         };

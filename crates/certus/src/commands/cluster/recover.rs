@@ -98,7 +98,7 @@ fn preview_text(preview: &RecoveryPreview) -> String {
     let mut lines = vec![
         format!("remaining {}   of {} voters", preview.manager, preview.voters),
         format!(
-            "keeps     epoch {}, log entries up to {} applied, up to {} stored, the last of term {term}.{leader}",
+            "keeps     this manager's data (epoch {}; Raft log: {} applied, {} stored, last term {term}.{leader})",
             preview.epoch,
             number(preview.applied),
             number(preview.last)

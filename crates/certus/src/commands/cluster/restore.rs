@@ -322,7 +322,7 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
     );
     if let Some(root) = restored.roots.first().filter(|_| report.own_certificate.is_none() && !report.drill) {
         lines.push(format!(
-            "root      {}. If it was replaced as compromised after the backup, nodes refuse this manager: use a newer backup, or run {}",
+            "root      {}. Nodes refuse this root if you have since replaced it as compromised. In that case, use a newer backup, or run {}",
             root.key_hash().short(),
             replace_root(restored)
         ));

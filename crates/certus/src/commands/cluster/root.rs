@@ -189,7 +189,7 @@ async fn bring_online(context: &Context, bring: BringOnline) -> Result<Exit, Dia
         report(context, uri.location().to_string().as_ref(), answer, |report| {
             format!(
                 "online    root {}   this manager signs with {} for all managers\nissuing   possible until \
-                 {}, and longer while the root is online",
+                 {} if the root key goes offline again",
                 short(&report.root_key_hash),
                 report.file,
                 report.issuing_until
@@ -214,7 +214,7 @@ async fn bring_online(context: &Context, bring: BringOnline) -> Result<Exit, Dia
     let answer: RootState = manager.post("/root/bring-online", body).await?;
     report(context, &bring.file, answer, |report| {
         format!(
-            "online    root {}\nissuing   possible until {}, and longer while the root is online\n\
+            "online    root {}\nissuing   possible until {} if the root key goes offline again\n\
              file      {} contains the same key: keep it",
             short(&report.root_key_hash),
             report.issuing_until,

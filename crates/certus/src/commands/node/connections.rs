@@ -161,7 +161,8 @@ impl Permissive {
             return lines.join("\n");
         }
         let total = count(self.connections, "connection");
-        lines.push(format!("  {total} in plaintext since {watched_since}, latest clients first:"));
+        lines
+            .push(format!("  {total} in plaintext since {watched_since}, from these clients, newest first:"));
         let rows = self.callers.iter().map(|one| {
             vec![one.from.clone(), one.first.clone(), one.last.clone(), one.connections.to_string()]
         });

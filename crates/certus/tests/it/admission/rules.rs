@@ -250,7 +250,7 @@ fn a_rule_for_an_unknown_issuer_says_whom_it_admits_and_asks_on_a_terminal() {
     let _manager = world.manager();
     let add = format!("admit add ci --issuer {}", issuer.url);
     let note = world.line(&format!(r"{add} --claim-any team=a\,b,c --grant admin")).ok().stderr;
-    assert!(note.contains("would let anybody join") && note.contains("team=a,b or c"), "{note}");
+    assert!(note.contains("everybody") && note.contains("team=a,b or c"), "{note}");
     assert!(world.line(&format!("{add} --replace --reset")).failed(2, "CT-5101").stderr.contains("--force"));
     world.line(&format!("{add} --replace --reset --force")).ok();
     if !test_requirements::has_program("python3") {

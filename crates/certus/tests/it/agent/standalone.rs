@@ -200,7 +200,7 @@ fn a_node_says_whether_strict_is_safe() {
     let said = asked();
     assert!(said.stdout.contains("1 connection in plaintext now"), "{}", said.stdout);
     drop(plain);
-    let no_more = || asked().stdout.contains("no plaintext since 2");
+    let no_more = || asked().stdout.contains("last plaintext connection at 2");
     until("it is gone", no_more, || asked().stdout);
     let said = world.run(&["node", "strict", "--data-dir", "a1", "--json"]);
     let told = said.json();

@@ -28,7 +28,7 @@ fn the_files_have_the_documented_names_and_keys_are_private() {
         "3  copy certs/client/client.* to the machine you work from",
         "4  configure TLS on each, with client certificates required",
         "5  restart the application on each host",
-        "keep certs/ca.key offline; it is only needed to make more certificates",
+        "keep certs/ca.key safe: it signs new certificates",
     ] {
         assert!(said.stdout.contains(step), "{step}\n{}", said.stdout);
     }

@@ -69,12 +69,7 @@ fn a_lost_manager_is_restored_elsewhere_and_its_workers_go_on() {
 
     let checked = ["cluster", "restore", "prod.backup", "--verify", "--passphrase-file", "pass"];
     let said = world.run(&checked).ok().stdout;
-    for words in [
-        "cluster   prod   generation 0, revision ",
-        "of spiffe://prod/manager/",
-        "certs",
-        "complete and unchanged",
-    ] {
+    for words in ["cluster   prod\n", "of spiffe://prod/manager/", "certs", "complete and unchanged"] {
         assert!(said.contains(words), "{words}: {said}");
     }
     let again = world.run(&[&checked[..], &["--json"]].concat()).ok().json();

@@ -159,7 +159,7 @@ fn revokes(world: &World) {
         cut.iter().all(|line| line.starts_with("          they terminated ") && line.contains(" after ")),
         "{said}"
     );
-    assert!(cut.iter().all(|line| line.ends_with("including those to managers")), "{said}");
+    assert!(cut.iter().all(|line| line.ends_with("(connections to managers count too)")), "{said}");
     let all = world.run(&["cert", "list", "--all", "--node", "web-2", "--json"]).ok().json();
     assert_eq!(all["certificates"][0]["state"], "revoked");
     assert_eq!(all["certificates"][0]["reason"], "key-compromise");

@@ -76,7 +76,7 @@ impl Reader {
         if (said.code != 0) != fails {
             self.differences.push(format!("$ {command}\nexited with {}:\n{}", said.code, said.text));
         } else if !fits && self.writes && !output::is_shortened(&step.output) {
-            output = self.values.to_shown(&step.output, said.text.trim_end());
+            output = self.values.keep_shown(&step.output, said.text.trim_end());
         } else if !fits {
             self.differences
                 .push(format!("$ {command}\nthe page shows:\n{output}\nit printed:\n{}", said.text));

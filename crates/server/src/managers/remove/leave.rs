@@ -71,14 +71,12 @@ async fn remove_own(removal: &Removal) -> Result<String, Diagnostic> {
     info!(%node, "this manager asks to leave the cluster");
     removal.remove(&node, false, &node).await.map_err(refuse)?;
     info!(%node, "this manager left the cluster");
-    let renewals = format!("certificates that are now renewed at the other managers: {leaves}");
+    let renewals = format!("the other managers renew the node certificates that it signed ({leaves})");
     let kept = match removal.dir.keys_left_in_tokens(&node.cluster).join(", ") {
         keys if keys.is_empty() => keys,
         keys => format!("; it cannot destroy these keys, so delete them with the vendor's tool: {keys}"),
     };
-    Ok(format!(
-        "{node} is no longer a manager; {renewals}; its backups become useless once its intermediate CAs have retired{kept}\n"
-    ))
+    Ok(format!("{node} is no longer a manager, and {renewals}. Make a new backup on another manager{kept}\n"))
 }
 
 fn refuse_last(removal: &Removal) -> Result<(), Diagnostic> {

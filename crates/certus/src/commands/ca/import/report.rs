@@ -146,7 +146,7 @@ impl Report {
             &[
                 (self.revoked - self.new_revoked, "known already"),
                 (self.revoked_unlisted, "on no CRL of the source"),
-                (self.revoked_without_certificate, "only as a serial number"),
+                (self.revoked_without_certificate, "known only by its serial number"),
             ],
         );
         let took = cas.chain([certs, revoked]).collect();

@@ -233,9 +233,7 @@ pub(super) fn keep_safe(init: &CaInit) -> String {
             format!("keep {key} offline; the intermediate signs certificates and their CRLs")
         }
         _ => {
-            format!(
-                "keep {key} offline. You need it to issue certificates, and after a revocation to renew the CRL every night"
-            )
+            format!("keep {key} safe: it signs new certificates, and the CRL once you have revoked one")
         }
     }
 }

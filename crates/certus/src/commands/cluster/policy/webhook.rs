@@ -12,7 +12,7 @@ use crate::output::format::{self, DiagnosticData};
 use crate::output::terminal::count;
 
 /// The state without a webhook.
-pub(super) const NONE: &str = "none: certus cluster set --notify-file FILE";
+pub(super) const NONE: &str = "none; to set one: certus cluster set --notify-file FILE";
 
 /// The state of the webhook, as data.
 #[derive(Serialize)]

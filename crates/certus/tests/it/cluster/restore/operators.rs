@@ -180,8 +180,9 @@ fn a_restore_by_an_operator_who_was_no_admin_in_the_backup_prints_the_step_for_o
     admin(&world, "ann", &[]);
     world.line("cluster operators grant ann read").ok();
     backup(&world);
-    let has_step =
-        |options: &[&str]| restore(&world, options).ok().stderr.contains("cluster operators create");
+    let has_step = |options: &[&str]| {
+        restore(&world, options).ok().stderr.contains("\nthen      certus cluster operators create")
+    };
     assert!(has_step(&["--data-dir", "a", "--home", "ann"]) && !has_step(&["--data-dir", "b1"]));
 }
 

@@ -218,12 +218,11 @@ mod static_checks {
     fn every_configuration_for_services_passes_the_check() {
         let reader = Reader::with_service(&[]);
         reader.create_files();
-        let pages =
-            ["services", "agents", "lets-encrypt", "vault", "jwt", "migrate-to-mtls", "crl", "workloads"];
+        let pages = ["services", "agents", "lets-encrypt", "vault", "jwt", "migrate-to-mtls", "crl"];
         let all = pages.iter().flat_map(|page| blocks(&format!("docs/{page}.md")));
         let configs: Vec<String> =
             all.filter(|block| block.language == "yaml").map(|block| block.text).collect();
-        assert!(configs.len() > 15, "{}", configs.len());
+        assert!(configs.len() >= 14, "{}", configs.len());
         for config in configs {
             reader.world.write("certus.yaml", &config.replace("/etc/certus/", ""));
             let said = reader.world.run(&["config", "check", "certus.yaml"]);

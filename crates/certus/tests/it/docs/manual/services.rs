@@ -248,8 +248,8 @@ listeners:
 peers:
   - {id: by-name, transport: tcp, address: '127.0.0.1:9443', server_name: web.example.internal, listen: '127.0.0.1:9080'}
 ";
-    let config =
-        reader.here(&(block_with("docs/vault.md", "approle:") + both_ends)).replace("5d1f…", &role_id);
+    let tls = block_with("docs/vault.md", "approle:").split("\nlisteners:").next().unwrap().to_owned();
+    let config = reader.here(&(tls + both_ends)).replace("5d1f…", &role_id);
     reader.world.write("agent.yaml", &config);
     let agent = reader.start("exec certus agent start --config agent.yaml --data-dir agent", "agent");
     reader.reach("9080", &agent);

@@ -30,7 +30,7 @@ static MEASURED: LazyLock<Regex> = LazyLock::new(|| {
         r"\b(in )?\d[\d.,]* (µs|ms|s|min|h|d|days?|[kKMG]i?B|bytes|rows)( ago)?\b",
         r"\bnow\b|\(\d+s\)",
         r"\b(pid|process) \d+",
-        r"\b(revision |epoch=)[\d.]+",
+        r"\b(revision |epoch[= ])[\d.]+|Raft log: [^)]+",
         r":[3-6]\d{4}\b",
     ];
     Regex::new(&kinds.join("|")).unwrap()
@@ -45,10 +45,15 @@ struct Line<'a> {
     values: Vec<&'a str>,
 }
 
+/// A busy machine can cause an election.
+fn without_leader(line: &str) -> String {
+    line.replace(", leader", "").replace("  leader  ", "  ")
+}
+
 fn masked(text: &str) -> Vec<Line<'_>> {
     let mask = |line| Line {
         text: MEASURED
-            .replace_all(&VALUE.replace_all(line, MASK), "\u{2}")
+            .replace_all(&VALUE.replace_all(&without_leader(line), MASK), "\u{2}")
             .split_whitespace()
             .collect::<Vec<_>>()
             .join(" "),
@@ -116,7 +121,7 @@ impl Values {
     }
 
     /// Returns real output with the values that the page has so far, because later commands may repeat them.
-    pub(super) fn to_shown(&mut self, former: &str, real: &str) -> String {
+    pub(super) fn keep_shown(&mut self, former: &str, real: &str) -> String {
         let mut unused: Vec<&str> = VALUE.find_iter(former).map(|found| found.as_str()).collect();
         unused.retain(|value| !self.0.contains_key(*value));
         let shown = |found: &Captures<'_>| {
