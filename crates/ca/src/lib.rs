@@ -66,7 +66,8 @@ pub use read::{
     had_expired, is_forgotten, issuer, issuer_chain, issuers, last_backup, last_certs, latest_cert,
     listing_cas, live_certs, manager, managers, node, nodes, policy, public_url, recovery_window,
     restored_copy, revision, revocation, root, root_place, root_rotation, roots, roots_changed_since,
-    signing_root, state_hash, successor, token, tokens, untrusted_adopted_issuers, was_ahead_of, webhook,
+    shared_key, signing_root, state_hash, successor, token, tokens, untrusted_adopted_issuers, was_ahead_of,
+    webhook,
 };
 pub use read::{Inheritance, inheritance};
 pub use read::{

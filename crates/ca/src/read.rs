@@ -61,7 +61,7 @@ pub use dependents::{dependents_end, has_lost_right, workload_rules};
 pub use holder::{Successor, successor};
 pub(crate) use incidents::{confirmed_incidents, incidents, is_stolen_account, open_incidents, suspensions};
 pub use inheritance::{Inheritance, inheritance};
-pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, unrecorded_distrusted};
+pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, shared_key, unrecorded_distrusted};
 pub(crate) use issuers::{
     further_certs, issuer_certs, lost_with_distrusted, lost_without_manager, signed_until,
 };

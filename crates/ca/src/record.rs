@@ -37,7 +37,7 @@ pub use journal::{
     Witness,
 };
 pub(crate) use journal::{JournalHead, LastCommitted, RevokedHolders};
-pub(crate) use life_cycle::{ChainRoot, IssuerEnd, Origin, Since, TimeCorrection};
+pub(crate) use life_cycle::{ChainRoot, IssuerEnd, Origin, SharedKey, Since, TimeCorrection};
 pub use life_cycle::{
     Compromise, IssuerCert, LifeCycleEvent, LifeCycleState, RootPlace, Selection, Terms, Webhook,
 };

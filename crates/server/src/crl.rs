@@ -1,8 +1,8 @@
 //! CRLs (RFC 5280) and OCSP for external clients, such as nginx.
 //!
-//! Each manager signs the CRLs of its own issuers, and the leader those of the root. Managers copy each
-//! other's CRLs, so that each has them all. Nodes do not use them, because managers push revocations to
-//! nodes.
+//! The leader signs the CRLs of the root and of the issuers for services, whose keys are in the log. Each manager signs
+//! those of its issuers for nodes, and of keys in its PKCS#11 token. Managers copy each other's CRLs, so that each has
+//! them all. Nodes do not use them, because managers push revocations to nodes.
 
 mod adopted;
 pub(crate) mod answer;

@@ -271,6 +271,15 @@ pub enum LifeCycleCommand {
         /// The manager.
         by: SpiffeId,
     },
+    /// Gives all managers the key of an issuer for services, so that its CRLs need only a quorum.
+    ShareIssuerKey {
+        /// The issuer's public key.
+        issuer: Sha256,
+        /// Its private key, sealed with the cluster key.
+        key_sealed: Vec<u8>,
+        /// Its manager.
+        by: SpiffeId,
+    },
     /// Takes a company's expired signature out of the chains, or puts it back after the time was set back.
     ExpireSignatures {
         /// The leader.

@@ -19,10 +19,13 @@ use certus_pki::{
 use super::incident::Confirmation;
 use super::{ChangeSet, block, checklist, restore, root_rotation, service, token, withdraw};
 use crate::command::{CreateToken, LifeCycleCommand, Reply};
+use crate::limits::ROOT_KEY_SEALED_MAX;
 use crate::plan::{Abort, require_grant};
 use crate::read::replay;
-use crate::read::{self, Holder, IssuerState, IssuerView};
-use crate::record::{BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, Origin, Since, Suspendable};
+use crate::read::{self, Holder, IssuerPurpose, IssuerState, IssuerView};
+use crate::record::{
+    BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, Origin, SharedKey, Since, Suspendable,
+};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_LAST_BACKUP, key};
@@ -161,6 +164,9 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::AbandonIssuer { issuer, signs_lists, .. } => {
             abandon_issuer(change_set, issuer, *signs_lists, by)?
         }
+        LifeCycleCommand::ShareIssuerKey { issuer, key_sealed, .. } => {
+            share_key(change_set, issuer, key_sealed, by)?
+        }
         LifeCycleCommand::ExpireSignatures { .. } => company::expire(change_set, by)?,
         LifeCycleCommand::HoldRoot { root, is_held, .. } => {
             root_rotation::hold(change_set, root, *is_held, by)?
@@ -246,6 +252,7 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::ExpireSignatures { .. } => LifeCycleEvent::SignatureValidityChanged,
         Command::PlaceRoot { place, .. } => LifeCycleEvent::RootPlaced { place },
         Command::AbandonIssuer { issuer, .. } => LifeCycleEvent::IssuerAbandoned { issuer },
+        Command::ShareIssuerKey { issuer, .. } => LifeCycleEvent::IssuerKeyShared { issuer },
         Command::HoldRoot { root, is_held, .. } => LifeCycleEvent::RootHeld { root, is_held },
         Command::RecordFollowers { root, workers, .. } => {
             LifeCycleEvent::RootFollowed { root, workers: workers.len() as u64 }
@@ -371,6 +378,28 @@ fn abandon_issuer(
         change_set.delete(Table::Meta, key::listing_issuer(key_hash));
     }
     change_set.wake_watchers();
+    Ok(())
+}
+
+/// Records the key of an issuer for services. With the key of an issuer for nodes, a compromised manager could make nodes
+/// in another manager's name although the root is offline.
+fn share_key(
+    change_set: &mut ChangeSet<'_>,
+    key_hash: &Sha256,
+    sealed: &[u8],
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    find_issuer(change_set, key_hash, |issuer| {
+        issuer.purpose == IssuerPurpose::Services
+            && issuer.state.is_trusted()
+            && issuer.manager.as_ref() == Some(by)
+    })?;
+    if !(1..=ROOT_KEY_SEALED_MAX).contains(&sealed.len()) {
+        let allowed = format!("1 to {ROOT_KEY_SEALED_MAX} bytes");
+        return Err(Refusal::out_of_bounds("sealed key", allowed, sealed.len()).into());
+    }
+    change_set.put(Table::Meta, key::shared_key(key_hash), &SharedKey { sealed: sealed.to_vec() });
     Ok(())
 }
 

@@ -161,7 +161,7 @@ pub(super) fn remove(
     Ok(Reply::ManagerRemoved { member, certs, revision: change_set.next_revision() })
 }
 
-/// Withdraws the issuers of the compromised manager `node`, and the credentials that it may have created. It
+/// Withdraws the issuers whose keys the compromised manager `node` had, and the credentials that it may have created. It
 /// could write in any name, so only the reporter `by` remains an operator. Workers stay: otherwise the
 /// response would stop all traffic.
 pub(super) fn contain_compromise(
@@ -173,7 +173,7 @@ pub(super) fn contain_compromise(
     withdraw::backups(change_set)?;
     let has_numbers = !read::managers(change_set.view)?.is_empty();
     withdraw::issuers(change_set, |issuer| {
-        issuer.manager.as_ref().map_or(has_numbers, |owner| owner == node)
+        issuer.is_shared || issuer.manager.as_ref().map_or(has_numbers, |owner| owner == node)
     })?;
     let mut operators = read::active_of_role(change_set.view, Role::Client)?;
     operators.retain(|operator| operator.grant != Grant::None && operator.identity != *by);
@@ -212,7 +212,11 @@ pub(super) fn distrust_issuers(
     let kept: Vec<Sha256> = present.flat_map(|manager| manager.issuers.iter().copied()).collect();
     let mine: Vec<Sha256> = removed.issuers.iter().copied().filter(|key| !kept.contains(key)).collect();
     let issuers = if replay::has_life_cycle(&change_set.cluster) {
-        withdraw::issuers(change_set, |issuer| issuer.member == Some(member))?
+        let is_own = |issuer: &read::IssuerView| issuer.member == Some(member);
+        let all = read::all_issuers(change_set.view, change_set.at)?;
+        // A repetition must spare the keys that were shared since.
+        let is_first = all.iter().any(|issuer| is_own(issuer) && issuer.ended_at.is_none());
+        withdraw::issuers(change_set, |issuer| is_own(issuer) || (is_first && issuer.is_shared))?
     } else {
         service::distrust_issuers(change_set, &removed.node, removed.removed_at.unwrap_or(change_set.at))?;
         distrust(change_set, &mine)?

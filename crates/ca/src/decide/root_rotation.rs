@@ -432,6 +432,8 @@ fn contain_compromise(change_set: &mut ChangeSet<'_>) -> Result<u64, Abort> {
     for root in read::roots(change_set.view)? {
         change_set.delete(Table::Meta, key::former_root(&root.key_hash));
     }
+    // A disk or a backup that has the root's key has these too, and the new root would sign them again.
+    withdraw::issuers(change_set, |issuer| issuer.is_shared)?;
     withdraw::joining_managers(change_set, None)?;
     withdraw::tokens(change_set, |_| true)
 }

@@ -7,8 +7,8 @@ use crate::command::{BeginGeneration, LifeCycleCommand, RuleRequest};
 use crate::record::{
     Absence, Absences, AddressClaims, Addresses, Admission, Block, BlockTarget, Cause, ChainRoot, Compromise,
     Incident, IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState, LoginClient, LostId, NameSource,
-    OpenTask, Origin, RootPlace, RootSignature, RootSignatures, RuleRecord, Selection, Since, Suspendable,
-    Suspension, Task, Terms, TimeCorrection, TokenSubject, UsedToken, Webhook,
+    OpenTask, Origin, RootPlace, RootSignature, RootSignatures, RuleRecord, Selection, SharedKey, Since,
+    Suspendable, Suspension, Task, Terms, TimeCorrection, TokenSubject, UsedToken, Webhook,
 };
 
 persist_enum!(LifeCycleCommand, "command of the life cycle" {
@@ -64,6 +64,7 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     101 = EndStep { name, skip, by };
     102 = DoubtRoot { by };
     120 = ConfirmRenewal { node, cert, by };
+    121 = ShareIssuerKey { issuer, key_sealed, by };
 });
 
 /// The tags of [`LifeCycleCommand::SetTimeBack`] in a command.
@@ -119,6 +120,7 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     100 = TimeSetBack { from };
     101 = StepEnded { name, is_skipped };
     102 = RootDoubted;
+    121 = IssuerKeyShared { issuer };
 });
 
 persist_enum!(Cause, "cause of a task" {
@@ -180,6 +182,7 @@ persist_struct! {
     RootSignature { root, path, not_after, room, limits_names }
     RootSignatures { installed, removed }
     RootPlace { root, uri }
+    SharedKey { sealed }
     RuleRequest { rule, subject, token, token_expires_at, node, names, public_key, from }
     Addresses { subject, all }
     LoginClient { issuer, id, scopes }
@@ -243,6 +246,7 @@ documents! {
     AddressClaims = 0x6e;
     NameSource = 0x6f;
     Absences = 0x70;
+    SharedKey = 0x74;
 }
 
 /// Each set of claims, in the order of its tag. The first tag is 1.

@@ -32,6 +32,8 @@ pub struct ListingCa {
     /// True if no manager has the CA's key any more, so that its last CRL is final: a former root or a
     /// retiring issuer.
     pub is_frozen: bool,
+    /// True for an issuer whose key is in the log. The leader signs its CRLs.
+    pub is_shared: bool,
     /// True if the CA is a root, or an adopted CA. The leader signs its CRLs, which last as long as the CA.
     pub is_root: bool,
     /// For an adopted CA, the highest CRL number from before the adoption.
@@ -68,6 +70,7 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
             for_services: false,
             revoked,
             is_frozen,
+            is_shared: false,
             is_root: true,
             adopted_after: None,
             signed_until: None,
@@ -85,6 +88,7 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
             for_services: issuer.purpose == IssuerPurpose::Services,
             revoked,
             is_frozen: !issuer.signs_lists,
+            is_shared: issuer.is_shared,
             is_root: false,
             adopted_after: None,
             signed_until: issuer.signed_until.filter(|latest| *latest >= at),
@@ -126,6 +130,7 @@ fn adopted_cas(
             for_services: false,
             revoked: entries(listed.into_iter()),
             is_frozen: issuer.key_sealed.is_empty(),
+            is_shared: false,
             is_root: true,
             adopted_after: Some(issuer.list_number),
             signed_until: None,
@@ -219,7 +224,7 @@ pub(crate) fn theft_below_former_root(view: &dyn View, now: UnixTime) -> Result<
     // The former root has listed an earlier theft, unless that is still to do.
     let is_unsigned = super::open_tasks(view)?.iter().any(|open| open.task == Task::SignList);
     for issuer in all_issuers(view, now)? {
-        if issuer.state == IssuerState::Distrusted
+        if issuer.implicates_its_manager()
             && issuer.not_after >= now
             && (is_unsigned || issuer.ended_at >= Some(rotation.began_at))
             && has_unlisted_chain(view, &issuer)?

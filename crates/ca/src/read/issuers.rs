@@ -7,7 +7,7 @@ use certus_pki::{Certificate, IssuerRef, Sha256, SpiffeId, UnixTime};
 
 use super::{cluster, issuer, issuers, managers, service_issuer, service_issuers};
 use crate::limits::PLAN_TOLERANCE;
-use crate::record::{IssuerCert, IssuerEnd, ManagerRecord, Since};
+use crate::record::{IssuerCert, IssuerEnd, ManagerRecord, SharedKey, Since};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_LOST_ISSUER, META_UNRECORDED_DISTRUSTED, decode, get, key, walk_meta};
 
@@ -54,6 +54,8 @@ pub struct IssuerView {
     pub state: IssuerState,
     /// True if a manager signs its revocation lists.
     pub signs_lists: bool,
+    /// True if its key is in the log. The leader then signs its CRLs, and the compromise of any manager exposes it.
+    pub is_shared: bool,
     /// The issuer's manager; `None` before the first one has its member number, and for one that a restore
     /// had lost.
     pub manager: Option<SpiffeId>,
@@ -71,6 +73,13 @@ pub struct IssuerView {
     pub ended_at: Option<UnixTime>,
     /// The latest expiry of its certificates that outlive those of nodes, if it has signed any.
     pub signed_until: Option<UnixTime>,
+}
+
+impl IssuerView {
+    /// Returns true if the issuer was distrusted because of its own manager. A shared key can leak at any manager.
+    pub(crate) fn implicates_its_manager(&self) -> bool {
+        self.state == IssuerState::Distrusted && !self.is_shared
+    }
 }
 
 /// Returns all issuers, also former ones: first those for nodes, each purpose by key.
@@ -106,8 +115,10 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
             let is_kept = abandoned.is_some()
                 && owner.is_some_and(|owner| owner.removed_at.is_none())
                 && view.get(Table::Meta, &key::listing_issuer(&key_hash))?.is_some();
+            let is_shared = view.get(Table::Meta, &key::shared_key(&key_hash))?.is_some();
             all.push(IssuerView {
-                signs_lists: state == IssuerState::Signing || (is_kept && state.is_trusted()),
+                signs_lists: state == IssuerState::Signing || ((is_kept || is_shared) && state.is_trusted()),
+                is_shared,
                 key_hash,
                 purpose,
                 state,
@@ -136,6 +147,11 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
         add(IssuerPurpose::Services, record, issuer.active, owner)?;
     }
     Ok(all)
+}
+
+/// Returns the sealed private key of an issuer, if its manager has shared it.
+pub fn shared_key(view: &dyn View, issuer: &Sha256) -> Result<Option<Vec<u8>>, StoreError> {
+    Ok(get::<SharedKey>(view, Table::Meta, &key::shared_key(issuer))?.map(|key| key.sealed))
 }
 
 /// Returns the latest expiry of an issuer's certificates that outlive those of nodes, if it has signed any.
@@ -222,7 +238,7 @@ pub(crate) fn lost_with_distrusted(
     now: UnixTime,
 ) -> Result<BTreeSet<Sha256>, StoreError> {
     let mut lost = returned_issuers(view)?;
-    let recorded = on_record.iter().filter(|one| one.state == IssuerState::Distrusted);
+    let recorded = on_record.iter().filter(|one| one.implicates_its_manager());
     let mut keys =
         BTreeSet::from_iter(recorded.flat_map(|one| [one.key_hash, one.owner.unwrap_or(one.key_hash)]));
     keys.extend(unrecorded_distrusted(view, now)?.iter().map(|one| one.key_hash));

@@ -212,6 +212,11 @@ pub enum LifeCycleEvent {
         /// The root and the token.
         place: RootPlace,
     },
+    /// A manager gave the others the key of an issuer for services.
+    IssuerKeyShared {
+        /// The issuer's public key.
+        issuer: Sha256,
+    },
     /// A manager gave up one of its issuers.
     IssuerAbandoned {
         /// The issuer's key.
@@ -499,6 +504,13 @@ pub(crate) struct Origin {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ChainRoot {
     pub(crate) root_id: Vec<u8>,
+}
+
+/// The private key of an issuer that every manager has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SharedKey {
+    /// Sealed with the cluster key.
+    pub(crate) sealed: Vec<u8>,
 }
 
 /// The PKCS#11 token to which a root's key was taken offline.

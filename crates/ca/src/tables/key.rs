@@ -267,6 +267,11 @@ pub(crate) fn listing_issuer(issuer: &Sha256) -> Vec<u8> {
     [b"listing issuer/", &issuer.as_bytes()[..]].concat()
 }
 
+/// Returns the key of an issuer's sealed private key.
+pub(crate) fn shared_key(issuer: &Sha256) -> Vec<u8> {
+    [b"shared key/", &issuer.as_bytes()[..]].concat()
+}
+
 /// Returns the key of the URI of an offline root's token.
 pub(crate) fn root_place(root: &Sha256) -> Vec<u8> {
     [b"root place/", &root.as_bytes()[..]].concat()

@@ -159,7 +159,8 @@ managers. The manager need not be running; if it is, prefer `certus manager leav
 
 If an attacker may have the manager's keys, use --compromised, even if the manager was removed
 earlier. Another manager must be running. The command then distrusts the manager's intermediate CAs
-at once, revokes all join tokens, suspends all ACME accounts, and revokes all operators except you.
+at once, and those for applications of all managers, because managers share their keys. It also revokes
+all join tokens, suspends all ACME accounts, and revokes all operators except you.
 
 Examples:
   certus manager remove m2

@@ -20,9 +20,10 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(2);
 /// The longest wait of a long poll.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Names the signer of a CA's CRL: nobody for a root, and the issuer itself if no manager is recorded for it.
+/// Names the signer of a CA's CRL: nobody if the leader signs, and the issuer itself if no manager is recorded for it.
 pub(super) fn signer_of(ca: &ListingCa) -> String {
     match &ca.manager {
+        _ if ca.is_shared => String::new(),
         Some(manager) => manager.to_string(),
         None if ca.is_root => String::new(),
         None => ca.certificate.common_name().to_owned(),

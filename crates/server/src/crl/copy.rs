@@ -1,4 +1,4 @@
-//! Copies the other managers' CRLs: only an issuer's own manager has the key that signs them.
+//! Copies the other managers' CRLs: each CRL has one signer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -86,7 +86,10 @@ impl RevocationLists {
     /// notice a manager that hangs.
     pub(crate) async fn without_signer_now(&self, certs: &[CertId]) -> WithoutSigner {
         let Ok(catalogue) = self.catalogue() else { return WithoutSigner::default() };
-        let cas = catalogue.cas.iter().filter(|ca| certs.iter().any(|cert| cert.issuer == ca.key_hash));
+        let cas = catalogue
+            .cas
+            .iter()
+            .filter(|ca| !ca.is_shared && certs.iter().any(|cert| cert.issuer == ca.key_hash));
         let signers: Vec<_> = cas.clone().filter_map(|ca| ca.manager.as_ref()).collect();
         let mut asked = self.managers.others();
         asked.retain(|one| signers.contains(&&one.node) && !self.away.lock().contains(&one.member));
@@ -129,7 +132,7 @@ impl RevocationLists {
         };
         for ca in catalogue.cas.iter().filter(|ca| certs.iter().any(|cert| cert.issuer == ca.key_hash)) {
             let names = match &ca.manager {
-                _ if ca.adopted_after.is_some() => continue,
+                _ if ca.is_shared || ca.adopted_after.is_some() => continue,
                 _ if ca.is_frozen => &mut without.removed,
                 Some(manager) if is_away(manager) || waits_for_token(ca) => &mut without.away,
                 _ => continue,
@@ -143,7 +146,8 @@ impl RevocationLists {
     pub(crate) fn unlisted_by(&self, manager: &SpiffeId) -> Vec<CertId> {
         let Ok(catalogue) = self.catalogue() else { return Vec::new() };
         let mut unlisted = Vec::new();
-        for ca in catalogue.cas.iter().filter(|ca| ca.manager.as_ref() == Some(manager) && !ca.is_frozen) {
+        let is_own = |ca: &&ListingCa| ca.manager.as_ref() == Some(manager) && !ca.is_frozen && !ca.is_shared;
+        for ca in catalogue.cas.iter().filter(is_own) {
             let Some(list) = self.store.list(&ca.key_hash) else { continue };
             unlisted.extend(
                 certus_ca::unlisted(ca, &list.long)

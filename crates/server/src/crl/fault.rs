@@ -48,10 +48,10 @@ impl RevocationLists {
                     manager.id
                 )
             }
-            Some(manager) => {
+            Some(manager) if !ca.is_shared => {
                 format!("{} replaces it by itself: check that it runs with the right time", manager.id)
             }
-            None => "the leader replaces it by itself".to_owned(),
+            _ => "the leader replaces it by itself".to_owned(),
         };
         let message = format!(
             "the CRL of `{}` {what}: applications that check CRLs refuse its certificates",

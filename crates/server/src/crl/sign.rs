@@ -1,4 +1,4 @@
-//! Signs the CRLs of this manager's issuers and, on the leader, those of the root and of adopted CAs.
+//! Signs CRLs. The leader signs those of the CAs whose keys are in the log, and each manager those of its other issuers.
 //!
 //! `certus_ca::plan_lists` decides their content. A manager without contact to a majority signs nothing,
 //! because a new `thisUpdate` would claim that it knows the latest revocations. The time is the majority's, whatever this
@@ -178,7 +178,7 @@ impl RevocationLists {
         let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
         let issuer = Issuer::from_der(&ca.certificate.der).map_err(KeysError::Issuer);
         let issuer = issuer.map_err(MaintenanceError::Keys)?;
-        if !ca.is_root {
+        if !ca.is_root && !ca.is_shared {
             let purpose = if ca.for_services { IssuerPurpose::Services } else { IssuerPurpose::Nodes };
             if !self.dir.has_issuer_key(purpose, &ca.key_hash) {
                 return Ok(None);
@@ -189,10 +189,14 @@ impl RevocationLists {
         if !self.managers.state.replica.leads() {
             return Ok(None);
         }
-        if ca.adopted_after.is_some() {
-            let record = self.managers.state.read(|view| certus_ca::adopted_issuer(view, &ca.key_hash));
-            let Some(record) = record.map_err(MaintenanceError::State)? else { return Ok(None) };
-            let key = cluster_key.open(Purpose::AdoptedKey, &cluster.name, &ca.key_hash, &record.key_sealed);
+        if ca.is_shared || ca.adopted_after.is_some() {
+            let sealed = self.managers.state.read(|view| match ca.is_shared {
+                true => certus_ca::shared_key(view, &ca.key_hash),
+                false => Ok(certus_ca::adopted_issuer(view, &ca.key_hash)?.map(|record| record.key_sealed)),
+            });
+            let Some(sealed) = sealed.map_err(MaintenanceError::State)? else { return Ok(None) };
+            let purpose = if ca.is_shared { Purpose::ServiceIssuerKey } else { Purpose::AdoptedKey };
+            let key = cluster_key.open(purpose, &cluster.name, &ca.key_hash, &sealed);
             let key = key
                 .map_err(KeysError::Seal)
                 .and_then(|key| CaKey::from_document(&key).map_err(KeysError::Explained));

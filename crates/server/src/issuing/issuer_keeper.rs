@@ -7,11 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use certus_ca::{ClusterState, Command, IssuerPurpose, IssuerState, IssuerView, Reply, ServiceCommand};
+use certus_ca::{
+    ClusterState, Command, IssuerPurpose, IssuerState, IssuerView, LifeCycleCommand, Reply, ServiceCommand,
+};
 use certus_pki::issue::IssueError;
 use certus_pki::{
-    CaPlan, Certificate, Explain, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Sha256, SpiffeId, Subject,
-    UnixTime, Validity,
+    CaPlan, Certificate, Explain, Feature, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Sha256, SpiffeId,
+    Subject, UnixTime, Validity,
 };
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -166,6 +168,23 @@ impl IssuerKeeper {
         }
     }
 
+    /// Puts the key of an issuer for services into the log, unless it is in a token, or a manager does not know the command.
+    pub(super) async fn share_key(&self, issuer: &Sha256) -> Result<(), MaintenanceError> {
+        let (state, by) = (&self.managers.state, self.managers.own.clone());
+        let is_due = state.read(|view| {
+            Ok(certus_ca::uses(view, Feature::SafeDefaults)?
+                && certus_ca::shared_key(view, issuer)?.is_none())
+        });
+        if is_due.map_err(MaintenanceError::State)?
+            && let Some(key_sealed) =
+                self.dir.sealed_service_key(&by.cluster, issuer).map_err(MaintenanceError::Keys)?
+        {
+            let command = LifeCycleCommand::ShareIssuerKey { issuer: *issuer, key_sealed, by };
+            state.propose(&command.into()).await.map_err(MaintenanceError::State)?;
+        }
+        Ok(())
+    }
+
     /// Records `issuer` in the log. Store its key first: a recorded issuer whose key is lost could never sign
     /// its CRL.
     ///
@@ -180,7 +199,11 @@ impl IssuerKeeper {
         };
         match (self.purpose, self.managers.state.propose(&command).await?) {
             (IssuerPurpose::Nodes, Reply::IssuerAdded { revision, .. }) => Ok(Some(revision)),
-            (IssuerPurpose::Services, Reply::Service(_)) => Ok(None),
+            (IssuerPurpose::Services, Reply::Service(_)) => {
+                // Before it signs anything. The regular check repeats a failed attempt, and reports it.
+                let _ = self.share_key(&issuer.key_hash()).await;
+                Ok(None)
+            }
             _ => Err(StateError::Mismatched { request: "new issuer" }),
         }
     }

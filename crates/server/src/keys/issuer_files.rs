@@ -148,6 +148,22 @@ impl ManagerDir {
         Ok(key.into())
     }
 
+    /// Returns the key of an issuer for services as this disk has it, sealed with the cluster key. Returns `None` for a key
+    /// that is not here, or is in a token.
+    pub(crate) fn sealed_service_key(
+        &self,
+        cluster: &ClusterName,
+        key_hash: &Sha256,
+    ) -> Result<Option<Vec<u8>>, KeysError> {
+        let purpose = IssuerPurpose::Services;
+        if !self.has_issuer_key(purpose, key_hash)
+            || self.issuer_key(purpose, cluster, key_hash)?.in_memory().is_none()
+        {
+            return Ok(None);
+        }
+        self.get(&IssuerFiles::of(purpose).key(key_hash)).map(|sealed| Some(sealed.to_vec()))
+    }
+
     /// Reads the certificate of the next issuer for nodes, if it was signed ahead and does not sign yet.
     pub(crate) fn next_issuer(&self) -> Result<Option<Issuer>, KeysError> {
         if !self.path.join(NEXT_ISSUER).exists() {

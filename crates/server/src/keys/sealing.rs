@@ -31,7 +31,7 @@ pub enum Purpose {
     ClusterKey,
     /// The passphrase of a manager's own TLS key, whose file has a standard format.
     NodeKey,
-    /// The key of a manager's issuer for services.
+    /// The key of a manager's issuer for services, which is replicated.
     ServiceIssuerKey,
     /// The URL and the signing key of the webhook, which are replicated.
     Webhook,

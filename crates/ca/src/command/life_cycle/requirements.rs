@@ -41,7 +41,9 @@ impl LifeCycleCommand {
             | LifeCycleCommand::BeginDrill { .. } => Some(Feature::Journal),
             LifeCycleCommand::SetTimeBack { .. } => Some(Feature::TimeCorrection),
             LifeCycleCommand::EndStep { .. } | LifeCycleCommand::DoubtRoot { .. } => Some(Feature::Checklist),
-            LifeCycleCommand::ConfirmRenewal { .. } => Some(Feature::SafeDefaults),
+            LifeCycleCommand::ConfirmRenewal { .. } | LifeCycleCommand::ShareIssuerKey { .. } => {
+                Some(Feature::SafeDefaults)
+            }
             LifeCycleCommand::HandOver { .. } => Some(Feature::HandOver),
             LifeCycleCommand::RecordLogin { .. }
             | LifeCycleCommand::RecordNameSource { .. }
@@ -104,6 +106,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::SetTimeBack { by, .. }
             | LifeCycleCommand::EndStep { by, .. }
             | LifeCycleCommand::ConfirmRenewal { by, .. }
+            | LifeCycleCommand::ShareIssuerKey { by, .. }
             | LifeCycleCommand::FinishSoon { by, .. } => by,
         }
     }

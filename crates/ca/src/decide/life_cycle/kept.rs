@@ -75,14 +75,15 @@ pub(super) fn confirm(
 pub(super) fn distrust(change_set: &mut ChangeSet<'_>, distrusted: &[IssuerRef]) -> Result<bool, Abort> {
     let kept = KeptTrust::default().with_distrusted(distrusted.to_vec());
     let kept = plan::unconfirmed(change_set.view, change_set.at, &kept)?;
-    // Nodes report only the issuers that sign node certificates. A thief of one has all keys of that manager.
+    // Nodes report only the issuers that sign node certificates. A thief of one has all keys of that manager,
+    // and the shared ones.
     let is_named =
         |issuer: &read::IssuerView| kept.distrusted.iter().any(|named| named.key_hash == issuer.key_hash);
     let issuers = read::all_issuers(change_set.view, change_set.at)?;
     let mut members = BTreeSet::new();
     // A manager that has given up an issuer goes on with its later keys.
     let mut moved = BTreeSet::new();
-    for issuer in issuers.iter().filter(|issuer| is_named(issuer)) {
+    for issuer in issuers.iter().filter(|issuer| is_named(issuer) && !issuer.is_shared) {
         if change_set.view.get(Table::Meta, &key::abandoned_issuer(&issuer.key_hash))?.is_none() {
             members.extend(issuer.member);
         } else if issuer.purpose == read::IssuerPurpose::Nodes {
@@ -91,7 +92,11 @@ pub(super) fn distrust(change_set: &mut ChangeSet<'_>, distrusted: &[IssuerRef])
     }
     let ended = withdraw::issuers(change_set, |issuer| {
         let is_of = |members: &BTreeSet<u64>| issuer.member.is_some_and(|member| members.contains(&member));
-        is_named(issuer) || is_of(&members) || (is_of(&moved) && issuer.state != read::IssuerState::Signing)
+        let is_exposed = issuer.is_shared && !kept.distrusted.is_empty();
+        is_named(issuer)
+            || is_exposed
+            || is_of(&members)
+            || (is_of(&moved) && issuer.state != read::IssuerState::Signing)
     })?;
     let unrecorded =
         Vec::from_iter(kept.distrusted.iter().filter(|issuer| !ended.contains(&issuer.key_hash)));

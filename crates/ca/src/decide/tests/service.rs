@@ -3,6 +3,7 @@
 mod authorizations;
 mod life_cycle;
 mod programs;
+mod shared_keys;
 mod token_options;
 
 use certus_pki::{

@@ -124,6 +124,16 @@ fn the_encodings_have_not_changed() {
                 by: operator(),
             },
         ),
+        command(
+            "share-key",
+            LifeCycleCommand::ShareIssuerKey {
+                issuer: certus_pki::Sha256::of(b"issuer"),
+                key_sealed: b"sealed".to_vec(),
+                by: operator(),
+            },
+        ),
+        event("key-shared", LifeCycleEvent::IssuerKeyShared { issuer: certus_pki::Sha256::of(b"issuer") }),
+        checked("shared-key-row", &crate::record::SharedKey { sealed: b"sealed".to_vec() }),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "withdrawals.hex would now be:\n{today}");

@@ -177,7 +177,10 @@ fn planned_text(reply: &v1::RemoveManagerReply, is_root_in_token: bool) -> Strin
             "the root's key is in a PKCS#11 token: if that manager had access to the token, remove that \
              access, and change the PIN"
         }
-        false => "it could not decrypt the root's key, which is offline",
+        false => {
+            "it could not decrypt the root's key, which is offline. Its disk has the keys that sign application\n          \
+             certificates: erase it. If others get its disk or a backup, repeat this with --compromised"
+        }
         true => {
             "its disk may still decrypt the root's key: erase it. If others get its disk or a backup,\n          \
              replace the root: certus cluster root rotate --compromised --yes"

@@ -166,14 +166,19 @@ fn the_list_of_the_next_issuer_for_services_is_published_weeks_ahead() {
 fn the_removal_of_an_absent_manager_names_the_revocations_that_it_has_not_listed() {
     let mut group = Group::of_three();
     let [m1, m2] = ["m1", "m2"].map(|id| format!("--manager {}", group.place(id).address));
-    let issued = group.world.line(&format!("{m2} cert issue --cluster --role client ann --json")).ok().json();
+    // Only m2 has the key of its issuer for nodes.
+    let token = group.world.line("token create --role worker --id ann").ok().stdout;
+    group.world.write_secret("ann.token", &token);
+    assert_eq!(group.world.start("ann", &format!("worker start {m2} --token-file ann.token")).end(), 0);
+    let issued = group.world.line("cert info ann --json").ok().json();
     let lists = || group.world.line(&format!("{m1} cluster crl --json")).stdout;
-    until("its list is copied", || lists().contains("services m2"), lists);
+    until("its list is copied", || lists().contains("issuer m2"), lists);
     group.kill("m2");
     let revoke = || group.world.line(&format!("{m1} cert revoke ann"));
     until("it is revoked", || revoke().code == 0, || group.logs());
     let plan = || group.world.line(&format!("{m1} manager remove m2 --dry-run")).stdout;
-    let named = format!("has not added them to its CRL ({})", issued["made"][0]["serial"].as_str().unwrap());
+    let named =
+        format!("has not added them to its CRL ({})", issued["certificates"][0]["serial"].as_str().unwrap());
     until("the dry run names it", || plan().contains(&named), plan);
 }
 

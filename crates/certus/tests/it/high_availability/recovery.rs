@@ -206,7 +206,8 @@ fn i10_a_recovered_leader_gets_back_the_withdrawal_that_replaced_its_undecided_o
     let term_of = |id: &str| -> Vec<u64> {
         let said = group.world.line(&format!("cluster recover --data-dir {id} --dry-run")).ok();
         let text = said.stdout + &said.stderr;
-        let term = text.lines().find_map(|line| line.split_once(" of term ")).unwrap().1;
+        let term =
+            text.lines().find_map(|line| line.split_once("last term ")).unwrap().1.trim_end_matches(')');
         term.split('.').map(|number| number.parse().unwrap()).collect()
     };
     assert!(term_of(left) < term_of(lost[0]));

@@ -133,7 +133,9 @@ fn with_an_offline_root_the_steps_bring_its_key_online_and_take_it_away_again() 
     group.world.write_secret("pass", "correct horse");
     works(&group.world, "before");
     group.world.line("cluster root take-offline root.key --data-dir m1 --passphrase-file pass").ok();
-    steal_m3(&mut group);
+    // The attacker has the shared key that signed this certificate.
+    assert!(names(&steal_m3(&mut group)).contains(&"services"));
+    group.world.line("cert revoke before").ok();
     let taken = follow(&mut group, "");
     let order = [
         "check-managers",

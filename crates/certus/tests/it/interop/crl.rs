@@ -4,6 +4,7 @@ mod java;
 mod ocsp;
 mod outages;
 pub(crate) mod postgresql;
+mod shared_keys;
 
 use base64ct::{Base64, Encoding};
 use rustix::process::{Pid, Signal, kill_process};

@@ -106,6 +106,9 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
         LifeCycleEvent::IssuerAbandoned { issuer } => {
             ("issuer_abandoned", vec![("issuer", issuer.to_string())])
         }
+        LifeCycleEvent::IssuerKeyShared { issuer } => {
+            ("issuer_key_shared", vec![("issuer", issuer.to_string())])
+        }
         LifeCycleEvent::RootHeld { root, is_held: true } => ("root_held", vec![("root", root.to_string())]),
         LifeCycleEvent::RootHeld { root, is_held: false } => {
             ("root_released", vec![("root", root.to_string())])

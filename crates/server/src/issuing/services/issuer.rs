@@ -58,7 +58,9 @@ impl ServiceIssuance {
         // issuer.
         state.until(|| self.keeper.recorded(state.now()).is_ok_and(|issuers| !issuers.is_empty())).await;
         let check = || async {
-            let is_done = self.advance().await? && self.may_sign().await;
+            let advanced = self.advance().await;
+            self.share_keys().await?;
+            let is_done = advanced? && self.may_sign().await;
             Ok(if is_done { CHECK } else { RETRY_AFTER })
         };
         let on_failure = |error: MaintenanceError, failures: u32| {
@@ -68,7 +70,12 @@ impl ServiceIssuance {
             }
             RETRY_AFTER
         };
-        self.keeper.run(check, || false, on_failure).await;
+        let is_distrusted = || {
+            self.key().is_some_and(|own| {
+                self.record_of(&own).is_ok_and(|record| record.is_some_and(|record| !record.active))
+            })
+        };
+        self.keeper.run(check, is_distrusted, on_failure).await;
     }
 
     /// Makes sure that there is an issuer, with the cluster's URL and key type, signed by the root that signs
@@ -85,6 +92,18 @@ impl ServiceIssuance {
         while !self.may_sign().await {
             tokio::time::sleep(LOOK_MIN).await;
         }
+    }
+
+    /// Shares the keys of this manager's issuers from before an upgrade.
+    async fn share_keys(&self) -> Result<(), MaintenanceError> {
+        let _one_at_a_time = self.keeper.lock().await;
+        let issuers = self.keeper.recorded(self.managers.state.now()).map_err(MaintenanceError::State)?;
+        for issuer in issuers.iter().filter(|issuer| issuer.state.is_trusted() && !issuer.is_shared) {
+            if issuer.manager.as_ref() == Some(&self.managers.own) {
+                self.keeper.share_key(&issuer.key_hash).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn may_sign(&self) -> bool {
@@ -175,8 +194,8 @@ impl ServiceIssuance {
         let is_outdated = !suits(&current, certificate, now);
         let is_current = parsed.is_below_root
             && parsed.url == cluster.urls.current
-            && // b521768a made them critical, which mbedTLS cannot parse.
-!parsed.has_critical_constraints;
+            // b521768a made them critical, which mbedTLS cannot parse.
+            && !parsed.has_critical_constraints;
         // An issuer that is about to hand over needs no other certificate, unless its root was replaced.
         let can_wait = is_outdated && (parsed.is_below_root || certificate.not_after < now);
         if !is_current && !can_wait {

@@ -89,7 +89,9 @@ fn i10_a_revocation_that_no_list_can_have_is_named_with_a_command_that_ends_it()
     let first = world.manager();
     let (second, at_second) = join(&world, "m2");
     let db = deliverer(&world);
-    world.line(&format!("--manager {at_second} cert issue --cluster --role client bob")).ok();
+    // Only m2 has the key of its issuer for nodes.
+    worker(&world, "bob", &at_second, "").end_by(Signal::TERM);
+    world.shell("cp bob/certs/worker-bob/node.crt bob.crt").ok();
     world.line("cluster crl --output all.crl").ok();
     backup(&world);
     second.end_by(Signal::KILL);

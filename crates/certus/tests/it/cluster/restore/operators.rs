@@ -76,7 +76,10 @@ fn i10_without_an_identity_at_the_restore_only_a_new_admin_approves() {
     world.line("approve --restored --yes --home ann").failed(1, "CT-4143");
     world.line("cluster operators create --data-dir m1 --id new --home new").ok();
     let said = world.line("approve --restored --yes --home new").ok().stdout;
-    assert!(said.contains("confirmed: ann, ") && !said.contains("new,") && !said.contains("new\n"), "{said}");
+    assert!(
+        said.contains("confirm them: ann, ") && !said.contains("new,") && !said.contains("new\n"),
+        "{said}"
+    );
     world.line("token create --home ann").ok();
     // Only a worker that has joined after the backup may know of her removal, and the cluster does not know that worker.
     for command in [
@@ -113,7 +116,7 @@ fn i10_a_removed_admin_cannot_silence_the_only_worker_that_knows() {
         let stale = worker(&world, "stale", &world.manager_address(), "");
         let is_by_issuer = silence.contains("--distrust");
         let early = (!is_by_issuer).then(|| worker(&world, "web", &at_second, ""));
-        world.line(&format!("--manager {at_second} cert issue --cluster --role client bob")).ok();
+        worker(&world, "bob", &at_second, "").end_by(Signal::TERM);
         world.line("cluster crl --output all.crl").ok();
         backup(&world);
         stale.end_by(Signal::TERM);
@@ -231,7 +234,10 @@ fn i10_admins_wait_for_a_confirmation_and_a_removed_worker_returns_its_revocatio
     let manager = lose(&world, manager, &[]);
     let _stale = world.daemon(&["worker", "start", "--data-dir", "stale", "--config", "stale.yaml"]);
     let said = world.line("approve --restored --yes").ok().stdout;
-    assert!(said.contains("operators: cat (operate)\n") && said.contains("confirmed: ann, bob\n"), "{said}");
+    assert!(
+        said.contains("operators: cat (operate)\n") && said.contains("confirm them: ann, bob\n"),
+        "{said}"
+    );
     world.line("node remove web --yes --home cat").ok();
     world.line("approve --restored --yes").ok();
     let takeover = |id: &str| world.line(&format!("token create --role manager --id m2 --home {id}"));
