@@ -149,7 +149,7 @@ fn describe_applications(outcome: Outcome) -> Description {
             Some("let the root sign its CRL: certus cluster root bring-online FILE"),
         ),
         Outcome::ListCannotGrow => (
-            "Applications will accept some revoked certificates unless they use OCSP: the CRL cannot be updated without the manager or HSM that signed them",
+            "A CRL cannot be updated, because its manager or HSM is gone. Applications will learn of these revocations by OCSP only",
             None,
         ),
         Outcome::LosesRoot => (

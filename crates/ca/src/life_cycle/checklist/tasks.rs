@@ -65,7 +65,7 @@ impl List<'_> {
                 "",
             ),
             Task::RepeatLost => step(
-                "repeat the changes that were lost, which your --audit-log lists. Begin with any use of --compromised, then revocations and blocks",
+                "repeat the lost changes; your audit log has them. Repeat the response to a compromise first, and then revocations and blocks",
                 "certus approve --restored --dry-run",
             ),
             Task::RepeatMistimed => (

@@ -144,13 +144,13 @@ fn steps(step: &str, dir: &CaDir, named: &Path, rotate: &CaRotate, all_new: bool
     let steps = match step {
         "prepared" => vec![
             Some(format!("copy {bundle} to every host and replace its {root}: it contains both roots")),
-            Some(format!("certus ca rotate {ca} --activate{place}   after every host has it")),
+            Some(format!("certus ca rotate {ca} --activate{place}   once every host trusts both roots")),
         ],
         "activated" => vec![
             lists(),
             renew("--due"),
             if_old(format!("{deploy}; there is no hurry, because both roots are trusted")),
-            Some(format!("certus ca rotate {ca} --finish   after the hosts have them")),
+            Some(format!("certus ca rotate {ca} --finish   once the hosts use the new certificates")),
         ],
         "emergency" => vec![
             lists(),
