@@ -11,9 +11,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       # .ci/run skips a step if its program is not installed.
-      - run: |
-          cargo install --locked cargo-deny
-          rustup toolchain install "$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)" --profile minimal
+      - run: cargo install --locked cargo-deny
       # Not in .ci/run: it needs GitHub, and can fail without a change of ours.
       - run: cargo deny check advisories
       - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run

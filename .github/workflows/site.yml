@@ -11,7 +11,7 @@ jobs:
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v4
-      - run: cargo install --locked mdbook@0.5.2
+      - run: cargo install --locked mdbook@0.5.4
       - run: .ci/site
       - uses: actions/upload-pages-artifact@v3
         with: {path: target/site/book}

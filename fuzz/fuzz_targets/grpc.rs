@@ -1,7 +1,6 @@
 //! The body of a streamed gRPC request, in frames of any size: the messages are the start of the body.
 #![no_main]
 
-use std::convert::Infallible;
 use std::future::ready;
 
 use bytes::Bytes;
@@ -17,7 +16,7 @@ const BYTES_MAX: usize = 1024;
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((size, body)) = bytes.split_first() else { return };
-    let frame = |chunk| Ok::<_, Infallible>(Frame::data(Bytes::copy_from_slice(chunk)));
+    let frame = |chunk| Ok::<_, !>(Frame::data(Bytes::copy_from_slice(chunk)));
     let frames: Vec<_> = body.chunks(usize::from(*size) + 1).map(frame).collect();
     let messages =
         requests::messages(tonic::body::Body::new(StreamBody::new(stream::iter(frames))), BYTES_MAX);

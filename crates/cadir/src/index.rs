@@ -140,8 +140,7 @@ fn common_name_of(subject: &str) -> String {
     }
     // A BMPString has a control character in every other byte of most scripts.
     if bytes.iter().step_by(2).any(|byte| *byte < b' ') && bytes.len().is_multiple_of(2) {
-        let units: Vec<u16> = bytes.chunks(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
-        return String::from_utf16_lossy(&units);
+        return String::from_utf16be_lossy(&bytes);
     }
     // A T61String is Latin-1 in practice.
     String::from_utf8(bytes)

@@ -74,9 +74,7 @@ fn submit(
 ) -> Result<(), Diagnostic> {
     let Device { jobs, waiting } = device_of(uri.module())?;
     if waiting
-        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| {
-            (count < waiting_max).then_some(count + 1)
-        })
+        .try_update(Ordering::Relaxed, Ordering::Relaxed, |count| (count < waiting_max).then_some(count + 1))
         .is_err()
     {
         return Err(busy());

@@ -2,7 +2,6 @@
 //! the join Secret, and issues the join tokens that pods request there.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use certus_pki::{Diagnostic, ErrorCode, Explain, JoinToken, Lifetime, defaults, error_code};
@@ -50,7 +49,7 @@ impl<'a> Admission<'a> {
     }
 
     /// Runs beside the manager. The cluster keeps working while the API server is unreachable.
-    pub(crate) async fn run(mut self, manager: &Manager) -> Infallible {
+    pub(crate) async fn run(mut self, manager: &Manager) -> ! {
         loop {
             self.lead(manager).await;
             tokio::time::sleep(INTERVAL).await;

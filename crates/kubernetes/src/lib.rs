@@ -14,8 +14,6 @@ mod root_publisher;
 pub mod service_files;
 pub mod service_names;
 
-use std::convert::Infallible;
-
 use certus_server::{AdmittedAccount, Manager};
 
 use crate::admission::Admission;
@@ -43,7 +41,7 @@ pub async fn run_controllers(
     pod: &Pod,
     client: &KubernetesClient,
     manager: &Manager,
-) -> Infallible {
+) -> ! {
     let admission = Admission::new(options, pod, client);
     let signer = async {
         match PodSigner::new(options, client, manager) {

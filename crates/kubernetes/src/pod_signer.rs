@@ -5,7 +5,6 @@
 //! retried.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use certus_pki::{Diagnostic, ErrorCode, Explain, San, pem};
@@ -74,14 +73,14 @@ impl<'a> PodSigner<'a> {
     }
 
     /// Runs beside the manager.
-    pub(crate) async fn run(&self) -> Infallible {
+    pub(crate) async fn run(&self) -> ! {
         tokio::select! {
             never = self.answer_requests() => never,
             never = self.publish_roots() => never,
         }
     }
 
-    async fn answer_requests(&self) -> Infallible {
+    async fn answer_requests(&self) -> ! {
         let mut answers = FailedAnswers::default();
         let mut failures = 0;
         loop {
@@ -153,7 +152,7 @@ impl<'a> PodSigner<'a> {
     }
 
     /// Keeps the `ClusterTrustBundle` equal to `certus cluster bundle`, so that pods follow a new root.
-    async fn publish_roots(&self) -> Infallible {
+    async fn publish_roots(&self) -> ! {
         let mut published: Option<(String, Instant)> = None;
         let mut failures = 0;
         loop {

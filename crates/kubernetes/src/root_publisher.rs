@@ -1,7 +1,6 @@
 //! Keeps a ConfigMap with the pin and the roots in each namespace whose pods are admitted.
 
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use certus_pki::{Explain, pem};
@@ -24,8 +23,8 @@ struct Attempt {
 }
 
 /// Runs beside the manager. Only the leader writes, and nothing without a `name`.
-pub(crate) async fn run(name: Option<&str>, client: &KubernetesClient, manager: &Manager) -> Infallible {
-    let Some(name) = name else { return std::future::pending().await };
+pub(crate) async fn run(name: Option<&str>, client: &KubernetesClient, manager: &Manager) -> ! {
+    let Some(name) = name else { std::future::pending::<!>().await };
     let mut attempts: HashMap<String, Attempt> = HashMap::new();
     loop {
         tokio::time::sleep(INTERVAL).await;

@@ -138,7 +138,9 @@ impl Webhook {
     pub(crate) async fn run(&self, cluster: &impl Observer, metrics: &ManagerMetrics) {
         let mut observations = Observations::default();
         let mut failed = FailedPairs::default();
-        for look in 1_u64.. {
+        let mut look = 0_u64;
+        loop {
+            look += 1;
             tokio::time::sleep(INTERVAL).await;
             let Ok(record) = self.record() else { continue };
             let Some(record) = record else {

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use crate::rng::SeededRng;
 
@@ -247,12 +247,12 @@ pub struct SimFile {
 }
 
 impl StorageBackend for SimFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         let mut inner = self.disk.lock();
         Ok(inner.operate(self)?.seen.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let mut inner = self.disk.lock();
         let seen = &inner.operate(self)?.seen;
         let from = place(offset)?;
@@ -264,7 +264,7 @@ impl StorageBackend for SimFile {
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let mut inner = self.disk.lock();
         let length = place(length)?;
         let before = inner.operate(self)?.seen.len();
@@ -276,7 +276,7 @@ impl StorageBackend for SimFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut inner = self.disk.lock();
         let content = inner.operate(self)?;
         content.unsynced.clear();
@@ -285,7 +285,7 @@ impl StorageBackend for SimFile {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut inner = self.disk.lock();
         let offset = place(offset)?;
         let before = inner.operate(self)?.seen.len();

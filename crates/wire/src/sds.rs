@@ -112,7 +112,6 @@ pub mod secret_discovery_service_client {
     }
 }
 pub mod secret_discovery_service_server {
-    use std::convert::Infallible;
     use std::sync::Arc;
     use std::task::{Context, Poll};
     use tonic::body::Body;
@@ -150,9 +149,9 @@ pub mod secret_discovery_service_server {
     }
     impl tonic::codegen::Service<http::Request<Body>> for SecretDiscoveryServiceServer {
         type Response = http::Response<Body>;
-        type Error = Infallible;
+        type Error = !;
         type Future = rpc::Answer;
-        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, request: http::Request<Body>) -> rpc::Answer {

@@ -85,7 +85,6 @@ pub mod spiffe_workload_api_client {
     }
 }
 pub mod spiffe_workload_api_server {
-    use std::convert::Infallible;
     use std::sync::Arc;
     use std::task::{Context, Poll};
     use tonic::body::Body;
@@ -131,9 +130,9 @@ pub mod spiffe_workload_api_server {
     }
     impl tonic::codegen::Service<http::Request<Body>> for SpiffeWorkloadApiServer {
         type Response = http::Response<Body>;
-        type Error = Infallible;
+        type Error = !;
         type Future = rpc::Answer;
-        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, request: http::Request<Body>) -> rpc::Answer {

@@ -3991,7 +3991,6 @@ pub mod bootstrap_client {
     }
 }
 pub mod bootstrap_server {
-    use std::convert::Infallible;
     use std::sync::Arc;
     use std::task::{Context, Poll};
     use tonic::body::Body;
@@ -4063,9 +4062,9 @@ pub mod bootstrap_server {
     }
     impl tonic::codegen::Service<http::Request<Body>> for BootstrapServer {
         type Response = http::Response<Body>;
-        type Error = Infallible;
+        type Error = !;
         type Future = rpc::Answer;
-        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, request: http::Request<Body>) -> rpc::Answer {
@@ -4168,7 +4167,6 @@ pub mod node_client {
     }
 }
 pub mod node_server {
-    use std::convert::Infallible;
     use std::sync::Arc;
     use std::task::{Context, Poll};
     use tonic::body::Body;
@@ -4220,9 +4218,9 @@ pub mod node_server {
     }
     impl tonic::codegen::Service<http::Request<Body>> for NodeServer {
         type Response = http::Response<Body>;
-        type Error = Infallible;
+        type Error = !;
         type Future = rpc::Answer;
-        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, request: http::Request<Body>) -> rpc::Answer {
@@ -4613,7 +4611,6 @@ pub mod cluster_client {
     }
 }
 pub mod cluster_server {
-    use std::convert::Infallible;
     use std::sync::Arc;
     use std::task::{Context, Poll};
     use tonic::body::Body;
@@ -4870,9 +4867,9 @@ pub mod cluster_server {
     }
     impl tonic::codegen::Service<http::Request<Body>> for ClusterServer {
         type Response = http::Response<Body>;
-        type Error = Infallible;
+        type Error = !;
         type Future = rpc::Answer;
-        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, request: http::Request<Body>) -> rpc::Answer {
@@ -5236,7 +5233,6 @@ pub mod quorum_client {
     }
 }
 pub mod quorum_server {
-    use std::convert::Infallible;
     use std::sync::Arc;
     use std::task::{Context, Poll};
     use tonic::body::Body;
@@ -5360,9 +5356,9 @@ pub mod quorum_server {
     }
     impl tonic::codegen::Service<http::Request<Body>> for QuorumServer {
         type Response = http::Response<Body>;
-        type Error = Infallible;
+        type Error = !;
         type Future = rpc::Answer;
-        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, request: http::Request<Body>) -> rpc::Answer {

@@ -170,7 +170,7 @@ pub(super) struct Connection {
 pub(super) struct FailedCall {
     pub(super) cause: Cause,
     /// The request, if it was certainly not sent.
-    pub(super) request: Option<http::Request<Body>>,
+    pub(super) request: Option<Box<http::Request<Body>>>,
 }
 
 impl Connection {
@@ -193,7 +193,7 @@ impl Connection {
             }
         };
         sent.map_err(|mut failed| {
-            let request = failed.take_message();
+            let request = failed.take_message().map(Box::new);
             FailedCall { cause: self.state.cause(failed.error()), request }
         })
     }

@@ -309,7 +309,7 @@ impl CallAttempts<'_> {
         }
         self.errors.alive = true;
         if let Some(request) = request {
-            self.request_copy.give_back(request);
+            self.request_copy.give_back(*request);
             return Attempt::TryNext;
         }
         self.call.outcome().may_be_done = true;

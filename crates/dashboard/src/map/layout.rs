@@ -160,8 +160,7 @@ fn route(vertices: &[Vertex], chain: &[usize], is_back: bool) -> Route {
     }
     let mut path = String::new();
     let mut middle = (0, 0);
-    for pair in points.chunks_exact(2) {
-        let [(x0, y0), (x1, y1)] = [pair[0], pair[1]];
+    for &[(x0, y0), (x1, y1)] in points.as_chunks().0 {
         let between = (x0 + x1) / 2;
         let command = if path.is_empty() { 'M' } else { 'L' };
         let _ = write!(path, "{command}{x0} {y0}C{between} {y0} {between} {y1} {x1} {y1}");

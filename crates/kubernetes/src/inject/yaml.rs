@@ -78,7 +78,7 @@ fn parse(text: &str, number: usize) -> Result<Value, Diagnostic> {
     let mut explicit = String::new();
     let mut done = 0;
     for event in Parser::new_from_str(text) {
-        if let (Event::Scalar(word, ScalarStyle::Plain, _, None), span) =
+        if let (Event::Scalar { value: word, style: ScalarStyle::Plain { .. }, tag: None, .. }, span) =
             event.map_err(|error| invalid(&error))?
             && let Some(range) = span.byte_range().filter(|range| text.get(range.clone()) == Some(&word))
             && !matches!(&*word, "" | "<<")

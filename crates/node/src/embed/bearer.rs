@@ -159,7 +159,7 @@ mod tests {
         let layer = BearerLayer::new(&BearerSpec::new(dir.path(), "login", "orders")).unwrap();
         let service = layer.layer(tower::service_fn(|request: Request<()>| async move {
             let caller = request.extensions().get::<JwtClaims>().unwrap();
-            Ok::<_, std::convert::Infallible>(Response::new(caller.subject.clone()))
+            Ok::<_, !>(Response::new(caller.subject.clone()))
         }));
         let call = async |token: Option<&str>, kind: &str| {
             let mut request = Request::builder().header(CONTENT_TYPE, kind);

@@ -87,7 +87,7 @@ impl FormerFile {
 fn with_mode(acl: &[u8], mode: u32) -> Vec<u8> {
     let mut acl = acl.to_vec();
     let rights = |shift: u32| (mode >> shift & 0o7).to_le_bytes()[0];
-    for entry in acl.get_mut(4..).unwrap_or_default().chunks_exact_mut(8) {
+    for entry in acl.get_mut(4..).unwrap_or_default().as_chunks_mut::<8>().0 {
         match entry[0] {
             OWNER => entry[2] = rights(6),
             OWNING_GROUP => entry[2] &= rights(3),

@@ -135,7 +135,7 @@ impl FromStr for UnixTime {
         }
         let civil = trimmed.parse::<jiff::civil::DateTime>().map_err(|_| bad())?;
         civil
-            .to_zoned(jiff::tz::TimeZone::UTC)
+            .to_zoned_datetime(jiff::tz::TimeZone::UTC)
             .map(|at| UnixTime(at.timestamp().as_second()))
             .map_err(|_| bad())
     }

@@ -58,7 +58,6 @@ impl LogStore {
         }
     }
 
-    #[expect(clippy::result_large_err, reason = "the error is openraft's own")]
     fn write<T>(&self, result: Result<T, LogError>) -> Result<T, RaftStorageError> {
         result.map_err(|error| {
             self.failures.report(&error);
@@ -66,7 +65,6 @@ impl LogStore {
         })
     }
 
-    #[expect(clippy::result_large_err, reason = "the error is openraft's own")]
     fn read<T>(&self, result: Result<T, LogError>) -> Result<T, RaftStorageError> {
         result.map_err(|error| {
             self.failures.report(&error);

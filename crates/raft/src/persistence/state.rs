@@ -132,7 +132,6 @@ impl<M: Machine> StateMachine<M> {
         Ok(())
     }
 
-    #[expect(clippy::result_large_err, reason = "the error is openraft's own")]
     fn written<T>(&self, result: Result<T, MachineError>) -> Result<T, RaftStorageError> {
         result.map_err(|error| {
             self.failures.report(&error);
@@ -140,7 +139,6 @@ impl<M: Machine> StateMachine<M> {
         })
     }
 
-    #[expect(clippy::result_large_err, reason = "the error is openraft's own")]
     fn read<T>(&self, result: Result<T, MachineError>) -> Result<T, RaftStorageError> {
         result.map_err(|error| {
             self.failures.report(&error);

@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use parking_lot::{Mutex, MutexGuard};
-use redb::{Database, DatabaseError, StorageBackend};
+use redb::{BackendError, Database, DatabaseError, StorageBackend};
 
 use super::{StorageError, failed};
 
@@ -114,14 +114,14 @@ fn pieces(offset: u64, length: usize) -> impl Iterator<Item = (u64, usize, std::
 }
 
 impl StorageBackend for ReadOnlyFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.state().length)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let state = self.state();
         if offset.checked_add(out.len() as u64).is_none_or(|end| end > state.length) {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
         for (number, within, range) in pieces(offset, out.len()) {
             let block = self.block(&state, number)?;
@@ -131,7 +131,7 @@ impl StorageBackend for ReadOnlyFile {
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let mut state = self.state();
         if length < state.length {
             let last = length / BLOCK;
@@ -145,11 +145,11 @@ impl StorageBackend for ReadOnlyFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.state();
         for (number, within, range) in pieces(offset, data.len()) {
             let mut block = self.block(&state, number)?;

@@ -95,10 +95,7 @@ impl Storage {
 
     /// Reads a metadata value.
     pub(crate) fn log_meta(&self, key: LogMeta) -> Result<Option<Vec<u8>>, StorageError> {
-        read(&self.log, |txn| {
-            let value = txn.open_table(META)?.get(key.name())?;
-            Ok(value.map(|bytes| bytes.value().to_vec()))
-        })
+        read(&self.log, |txn| Ok(txn.open_table(META)?.get(key.name())?.map(|bytes| bytes.value().to_vec())))
     }
 
     /// Writes a metadata value.

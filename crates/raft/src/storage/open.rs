@@ -12,7 +12,9 @@ use std::sync::atomic::AtomicU64;
 use certus_os::files::replace::sync_dir;
 use parking_lot::Mutex;
 use redb::backends::FileBackend;
-use redb::{Database, DatabaseError, ReadableDatabase, StorageBackend, TableDefinition, TableHandle};
+use redb::{
+    Database, DatabaseError, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableHandle,
+};
 
 use super::integrity::refuse_damaged;
 use super::tables::create_tables;
@@ -249,11 +251,7 @@ fn private_directory(path: &Path) -> Result<(), StorageError> {
 }
 
 fn file_backend(path: &Path) -> Result<FileBackend, StorageError> {
-    let file = private_file(path, Existing::Kept)?;
-    FileBackend::new(file).map_err(|error| {
-        let file: Arc<str> = path.display().to_string().into();
-        failed(&file, "opening", error)
-    })
+    private_file(path, Existing::Kept).map(FileBackend::new)
 }
 
 /// The action to take if the file exists.

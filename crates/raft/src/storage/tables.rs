@@ -30,8 +30,7 @@ impl FileView {
     /// Reads a metadata row.
     pub(crate) fn meta(&self, row: MetaRow) -> Result<Option<Vec<u8>>, StorageError> {
         let read = || -> Result<_, redb::Error> {
-            let value = self.txn.open_table(META)?.get(row.key())?;
-            Ok(value.map(|bytes| bytes.value().to_vec()))
+            Ok(self.txn.open_table(META)?.get(row.key())?.map(|bytes| bytes.value().to_vec()))
         };
         read().map_err(|error| failed(&self.name, "reading", error))
     }
@@ -261,7 +260,7 @@ fn scan(
     to: Bound<&[u8]>,
     limit: usize,
 ) -> Result<Vec<Row>, StoreError> {
-    let rows = table.range::<&[u8]>((from, to)).map_err(|error| fault(name, error))?;
+    let rows = table.range((from, to)).map_err(|error| fault(name, error))?;
     rows.take(limit)
         .map(|row| {
             let (key, value) = row.map_err(|error| fault(name, error))?;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use certus_ca::store::{MemStore, Row, Store, Table, View};
 use certus_pki::{Explain, error_code};
 use redb::backends::InMemoryBackend;
-use redb::{Database, TableDefinition};
+use redb::{Database, ReadableTable, TableDefinition};
 use tempfile::TempDir;
 
 use super::log::LogMeta;

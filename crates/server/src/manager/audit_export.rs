@@ -52,7 +52,7 @@ impl std::fmt::Display for AuditLog {
 }
 
 impl FromStr for AuditLog {
-    type Err = std::convert::Infallible;
+    type Err = !;
 
     fn from_str(text: &str) -> Result<AuditLog, Self::Err> {
         Ok(if text == "syslog" { AuditLog::Syslog } else { AuditLog::File(text.into()) })

@@ -1,6 +1,5 @@
 //! The answering end of a gRPC call.
 
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, mpsc};
 
@@ -30,7 +29,7 @@ type Handled<'a, R> = Pin<Box<dyn Future<Output = Result<Response<R>, Status>> +
 type Method<S, Q, R> = for<'a> fn(&'a S, Request<Q>) -> Handled<'a, R>;
 
 /// The future of the HTTP response to a call.
-pub(crate) type Answer = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+pub(crate) type Answer = BoxFuture<'static, Result<http::Response<Body>, !>>;
 
 /// A call that arrived at a service.
 pub(crate) struct Call {

@@ -120,7 +120,6 @@ fn server(service: &Service) -> String {
     let routes: String = service.methods.iter().map(route).collect();
     format!(
         "pub mod {module}_server {{
-            use std::convert::Infallible;
             use std::sync::Arc;
             use std::task::{{Context, Poll}};
             use tonic::body::Body;
@@ -142,9 +141,9 @@ fn server(service: &Service) -> String {
             }}
             impl tonic::codegen::Service<http::Request<Body>> for {name}Server {{
                 type Response = http::Response<Body>;
-                type Error = Infallible;
+                type Error = !;
                 type Future = rpc::Answer;
-                fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {{
+                fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {{
                     Poll::Ready(Ok(()))
                 }}
                 fn call(&mut self, request: http::Request<Body>) -> rpc::Answer {{

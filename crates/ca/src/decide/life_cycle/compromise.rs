@@ -125,7 +125,7 @@ pub(super) fn withdraw_delegated(
     incident::open(change_set, node)?;
     let traces = Traces::of(change_set.view, node, exempt, since, Some(left), Reported::Now)?;
     let roles: &[Role] = if left < Grant::Operate { &[Role::Client, Role::Worker] } else { &[Role::Client] };
-    traces.withdraw_nodes(change_set, Some(node).filter(|_| !traces.has_readmitted_herself), roles)?;
+    traces.withdraw_nodes(change_set, (!traces.has_readmitted_herself).then_some(node), roles)?;
     traces.withdraw_rights(change_set, node, since)?;
     traces.revoke_service_certs(change_set, since)?;
     for (token, before) in &traces.changed_tokens {

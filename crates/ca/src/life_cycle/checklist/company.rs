@@ -119,7 +119,7 @@ impl List<'_> {
             ""
         };
         format!(
-            "{what}.{more} Do the same for any other certificate or pending request for a root that the cluster no longer trusts. Until then, applications that trust the external root CA accept whatever the keys of those roots sign"
+            "{what}.{more} Do the same for any other certificate or request for an old root. Until then, the external root CA still vouches for the old root keys"
         )
     }
 }

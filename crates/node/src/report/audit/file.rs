@@ -133,12 +133,12 @@ impl Writer {
 fn open(path: &Path) -> io::Result<(File, u64)> {
     let mut file = open_own(path)?;
     let bytes = file.seek(SeekFrom::End(0))?;
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if bytes > 0 {
         file.seek(SeekFrom::End(-1))?;
         file.read_exact(&mut last)?;
     }
-    if last != [b'\n'] {
+    if last != *b"\n" {
         file.write_all(b"\n")?;
     }
     Ok((file, bytes))

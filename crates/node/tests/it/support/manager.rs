@@ -356,7 +356,7 @@ impl tonic::server::NamedService for Operators {
 
 impl tower::Service<http::Request<tonic::body::Body>> for Operators {
     type Response = http::Response<tonic::body::Body>;
-    type Error = std::convert::Infallible;
+    type Error = !;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {

@@ -234,12 +234,7 @@ pub(crate) fn value_of(value: &Any) -> Option<String> {
         }
         // Old CAs write Latin-1 with this tag, contrary to T.61.
         Tag::TeletexString => Some(value.value().iter().map(|byte| char::from(*byte)).collect()),
-        Tag::BmpString => {
-            let pairs = value.value().chunks_exact(2);
-            let whole = pairs.remainder().is_empty();
-            let units: Vec<u16> = pairs.map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
-            String::from_utf16(&units).ok().filter(|_| whole)
-        }
+        Tag::BmpString => String::from_utf16be(value.value()).ok(),
         _ => None,
     }
 }

@@ -1,6 +1,5 @@
 //! The watch stream of one node: sends it each change of trust, and records its reports.
 
-use std::convert::Infallible;
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +83,7 @@ impl Watcher<'_> {
         sent: Epoch,
         unrecorded: KeptTrust,
         mut reports: Incoming<v1::WatchReport>,
-    ) -> Result<Infallible, Ended> {
+    ) -> Result<!, Ended> {
         let context = self.context;
         let mut revision = context.state.replica.revision();
         let mut managers = context.managers.addresses.subscribe();

@@ -83,7 +83,8 @@ fn the_list_of_a_shared_issuer_goes_on_after_the_removal_of_its_manager() {
 
 #[test]
 fn i10_each_compromise_distrusts_all_shared_issuers_and_spares_the_others_issuers_for_nodes() {
-    let events: [(&str, fn(&mut Cluster)); 5] = [
+    type Event = fn(&mut Cluster);
+    let events: [(&str, Event); 5] = [
         ("a removal", |cluster| cluster.remove_m2(true)),
         ("a later report", |cluster| {
             cluster.remove_m2(false);

@@ -1,6 +1,5 @@
 //! `certus manager start`: runs a manager in the foreground until it is stopped.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use certus_pki::{Diagnostic, Explain};
@@ -38,7 +37,7 @@ pub(crate) async fn serve(options: ManagerOptions, signals: &mut Signals) -> Res
 pub(crate) async fn serve_beside(
     options: ManagerOptions,
     signals: &mut Signals,
-    work: impl AsyncFnOnce(&Manager) -> Infallible,
+    work: impl AsyncFnOnce(&Manager) -> !,
 ) -> Result<Exit, Diagnostic> {
     secret::forbid_pin_prompt();
     certus_hsm::configure(|settings| {
