@@ -51,8 +51,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Result<Bench, Failure> {
-        let own = std::env::current_exe()?;
-        let built = own.ancestors().nth(2).map(|dir| dir.join("certus"));
+        let built = crate::common::profile_dir().ok().map(|dir| dir.join("certus"));
         let certus = std::env::var_os("CERTUS_BIN").map(PathBuf::from).or(built).unwrap_or_default();
         if !certus.is_file() {
             return Err("the release binary is missing: cargo build --release".into());

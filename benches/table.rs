@@ -144,8 +144,8 @@ fn build_binary() -> Result<(), Failure> {
             cargo.env_remove(name);
         }
     }
-    let own = std::env::current_exe()?;
-    let target = own.ancestors().nth(3).ok_or("this program is not in Cargo's target directory")?;
+    let profile_dir = common::profile_dir()?;
+    let target = profile_dir.parent().ok_or("this program is not in Cargo's target directory")?;
     let profile = common::profile()?;
     let built = cargo.args(["build", "--profile", &profile, "--target-dir"]).arg(target).status()?;
     if built.success() { Ok(()) } else { Err(format!("cargo build --profile {profile} failed").into()) }

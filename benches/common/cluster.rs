@@ -39,8 +39,7 @@ const TOKEN_USES: usize = 100_000;
 
 /// The binary: `CERTUS_BIN`, or the one that Cargo built with the profile of this program.
 pub(crate) fn certus() -> Result<PathBuf, Failure> {
-    let own = std::env::current_exe()?;
-    let built = own.ancestors().nth(2).map(|dir| dir.join("certus"));
+    let built = super::profile_dir().ok().map(|dir| dir.join("certus"));
     let certus = std::env::var_os("CERTUS_BIN").map(PathBuf::from).or(built).unwrap_or_default();
     if certus.is_file() {
         Ok(certus)

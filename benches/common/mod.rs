@@ -33,11 +33,16 @@ pub(crate) fn long() -> bool {
     has("--long")
 }
 
-/// The Cargo profile of this program, which lies in `target/PROFILE/deps`.
-pub(crate) fn profile() -> Result<String, Failure> {
+/// The directory `target/PROFILE`. Cargo keeps this program below its `build`.
+pub(crate) fn profile_dir() -> Result<PathBuf, Failure> {
     let program = std::env::current_exe()?;
-    let folder = program.ancestors().nth(2).and_then(|dir| dir.file_name()?.to_str());
-    Ok(folder.ok_or("this program is not in Cargo's target directory")?.replace("debug", "dev"))
+    let dir = program.ancestors().find(|dir| dir.ends_with("build")).and_then(|build| build.parent());
+    Ok(dir.ok_or("this program is not in Cargo's target directory")?.to_owned())
+}
+
+/// The Cargo profile of this program.
+pub(crate) fn profile() -> Result<String, Failure> {
+    Ok(profile_dir()?.file_name().unwrap_or_default().to_string_lossy().replace("debug", "dev"))
 }
 
 /// Another build of this program, whose proxy is measured in the same run: `--against PROGRAM`.

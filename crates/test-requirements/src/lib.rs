@@ -111,6 +111,6 @@ pub fn take_skipped() -> BTreeMap<String, BTreeSet<String>> {
 /// The file that all test programs of one run share. Its name is the process id of Cargo, their parent.
 fn record() -> Option<PathBuf> {
     let program = std::env::current_exe().ok()?;
-    let profile = program.ancestors().nth(2)?;
+    let profile = program.ancestors().find(|dir| dir.ends_with("build"))?.parent()?;
     Some(profile.join("skipped-tests").join(std::os::unix::process::parent_id().to_string()))
 }

@@ -109,7 +109,7 @@ fn sslyze_finds_nothing_else() {
     let file = world.path("sslyze.json");
     let mut sslyze = Command::new("timeout");
     sslyze.args(["--foreground", "-k", "5", "390", "python3", "-m", "sslyze", "--sni", SERVER]);
-    sslyze.args(["--mozilla_config", "intermediate", "--certinfo_ca_file"]).arg(world.path("ca.crt"));
+    sslyze.args(["--tls_config", "intermediate", "--certinfo_ca_file"]).arg(world.path("ca.crt"));
     sslyze.arg("--json_out").arg(&file).arg(node.at().to_string());
     let (compliant, said) = Program::start(&mut sslyze).finish_within(SCAN_PATIENCE);
     assert!(compliant && said.contains("OK - Compliant."), "{said}");

@@ -13,7 +13,7 @@ const SUITES_OF_TLS13: [&str; 3] =
 /// Suites of TLS 1.2, without the part for the key type.
 const SUITES_OF_TLS12: [&str; 3] = ["AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305_SHA256"];
 
-/// Differences from Mozilla's "intermediate" profile: no browser trusts our CA.
+/// Differences from TLSRef's "intermediate" profile: no browser trusts our CA.
 const KNOWN: [&str; 1] =
     ["certificate_path_validation: Certificate path validation failed for CN=public.test."];
 
@@ -90,7 +90,7 @@ fn sslyze_finds_only_the_private_root_of_the_acme_server() {
     // The port has a certificate from then on.
     world.run(&["token", "create", "--service", "--san", "web.internal"]).ok();
     let (found, against, said) = sslyze(&world, "", public);
-    assert!(said.contains("Checking results against Mozilla"), "{said}");
+    assert!(said.contains("Checking results against the TLSRef"), "{said}");
     let private_root = "certificate_path_validation: Certificate path validation failed for CN=localhost.";
     assert_eq!(against, [private_root], "{said}");
     check(&found, "ECDSA", &said);
@@ -111,10 +111,10 @@ fn sslyze_finds_no_weakness_in_a_public_listener() {
         );
         let (node, _) = agent(&world, "node", &listener);
         let (found, against, said) = sslyze(&world, "", listen);
-        assert!(said.contains("Checking results against Mozilla"), "{said}");
+        assert!(said.contains("Checking results against the TLSRef"), "{said}");
         assert_eq!(against, KNOWN, "{said}");
         check(&found, kind, &said);
-        let (found, _, said) = sslyze(&world, "--early_data --mozilla_config=disable", listen);
+        let (found, _, said) = sslyze(&world, "--early_data --tls_config=disable", listen);
         let early = &found["tls_1_3_early_data"]["result"]["supports_early_data"];
         assert_eq!(early, false, "{said}\n{}", node.log());
         assert_eq!(node.end(), 0);

@@ -34,7 +34,7 @@ find /run/home -mindepth 1 -maxdepth 1 ! -name ann -exec ln -s {} /home ';'
 
 # Debian keeps PostgreSQL's programs out of PATH.
 PATH=/run/bin:$PATH$(printf ':%s' /usr/lib/postgresql/*/bin)
-export HOME=/home/ann USER=ann LANG=C.UTF-8 TZ=UTC BLOCK=/run/test/block
+export HOME=/home/ann USER=ann LANG=C.UTF-8 TZ=UTC PYTHONWARNINGS=ignore BLOCK=/run/test/block
 cd || exit
 umask 022
 exec unshare --map-user=1000 --map-group=1000 bash
