@@ -61,6 +61,12 @@ pub enum DecodeError {
         /// The expected index.
         expected: u64,
     },
+    /// A voter is missing among the members.
+    #[error("a membership has the voter {id}, but no such member")]
+    Voter {
+        /// The voter's number.
+        id: u64,
+    },
 }
 
 /// An encoder for one value.

@@ -4,14 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::{CommittedLeaderId, Entry, EntryPayload};
+use openraft::EntryPayload;
 
 use super::binary_format::{
     DecodeError, KIND_BATCH, KIND_BLANK, KIND_LOG_ID, KIND_MEMBERSHIP, KIND_STORED_MEMBERSHIP, KIND_VOTE,
     Reader, Writer,
 };
-use super::state_machine::Machine;
-use super::types::{Batch, LogId, Member, MemberId, Membership, StoredMembership, Types, Vote};
+use super::types::{Batch, Entry, LogId, Member, MemberId, Membership, StoredMembership, Vote, log_id};
 
 pub(super) fn encode_vote(vote: &Vote) -> Vec<u8> {
     let mut out = Writer::new(KIND_VOTE);
@@ -57,7 +56,7 @@ pub(super) fn decode_stored_membership(bytes: &[u8]) -> Result<StoredMembership,
     Ok(StoredMembership::new(id, membership))
 }
 
-pub(super) fn encode_entry<M: Machine>(entry: &Entry<Types<M>>) -> Vec<u8> {
+pub(super) fn encode_entry(entry: &Entry) -> Vec<u8> {
     let kind = match &entry.payload {
         EntryPayload::Blank => KIND_BLANK,
         EntryPayload::Normal(_) => KIND_BATCH,
@@ -79,7 +78,7 @@ pub(super) fn encode_entry<M: Machine>(entry: &Entry<Types<M>>) -> Vec<u8> {
     out.0
 }
 
-pub(super) fn decode_entry<M: Machine>(bytes: &[u8]) -> Result<Entry<Types<M>>, DecodeError> {
+pub(super) fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     let mut input = Reader::new("a log entry", bytes);
     let kind = input.head(&[KIND_BLANK, KIND_BATCH, KIND_MEMBERSHIP], "4, 5 or 6")?;
     let log_id = input.log_id()?;
@@ -168,7 +167,7 @@ impl Reader<'_> {
         let term = self.u64()?;
         let leader = self.u64()?;
         let index = self.u64()?;
-        Ok(LogId::new(CommittedLeaderId::new(term, leader), index))
+        Ok(log_id(term, leader, index))
     }
 
     pub(super) fn membership(&mut self) -> Result<Membership, DecodeError> {
@@ -185,7 +184,7 @@ impl Reader<'_> {
             let id = self.u64()?;
             nodes.insert(id, Member::at(self.text()?));
         }
-        Ok(Membership::new(configs, nodes))
+        Membership::new(configs, nodes).map_err(|missing| DecodeError::Voter { id: missing.node_id })
     }
 }
 

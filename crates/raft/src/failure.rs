@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::fmt::Write as _;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -29,6 +30,11 @@ impl Failures {
 
     pub(super) fn report(&self, error: &dyn Error) {
         self.report_message(error_chain(error));
+    }
+
+    /// Reports an error of the storage, and converts it for openraft, which then stops.
+    pub(super) fn fatal<T>(&self, result: Result<T, impl Error>) -> io::Result<T> {
+        result.inspect_err(|error| self.report(error)).map_err(|error| io::Error::other(error.to_string()))
     }
 
     pub(super) fn report_message(&self, what: String) {

@@ -1,4 +1,4 @@
-//! The periodic tasks of every member: checking its clock, starting due elections, finishing
+//! The periodic tasks of every member: checking its clock, allowing elections, finishing
 //! interrupted membership changes, and saving the commit index.
 //!
 //! A leader that must not propose stops its heartbeats, so that the others elect a new one.
@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::ServerState;
+use openraft::rt::WatchReceiver;
 use tokio::time::{Instant, sleep};
 
 use super::error::{MembershipError, ProposeError};
@@ -25,19 +26,16 @@ pub(super) async fn run<M: Machine>(replica: Weak<Inner<M>>) {
     loop {
         sleep(limits::HEARTBEAT).await;
         let Some(inner) = replica.upgrade() else { return };
-        if inner.failures.stopping() || inner.raft.metrics().borrow().running_state.is_err() {
+        if inner.failures.stopping() || inner.raft.metrics().borrow_watched().running_state.is_err() {
             return;
         }
         let replica = Replica { inner };
         if replica.status().voter && !replica.inner.probation.is_active() {
-            replica.inner.elections.forget_silent_leader();
+            replica.inner.contacts.forget_silent_leader();
         }
         replica.inner.clocks.accept_if_corrected(|| replica.view().ok()?.at().ok());
         off_since = replica.check_clock(off_since);
-        if off_since.is_none() {
-            replica.start_due_election().await;
-        }
-        let applied = replica.inner.raft.metrics().borrow().last_applied;
+        let applied = replica.inner.raft.metrics().borrow_watched().last_applied;
         if std::mem::replace(&mut applied_before, applied) == applied && applied != saved {
             applied.iter().for_each(|applied| replica.save_committed(applied));
             saved = applied;
@@ -54,7 +52,7 @@ impl<M: Machine> Replica<M> {
     pub fn confirmed_time(&self) -> Result<i64, ProposeError> {
         let clocks = &self.inner.clocks;
         let metrics = self.inner.raft.metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let own = clocks.now();
         match now.state {
             ServerState::Leader => clocks.check(own, now.id, now.membership_config.membership())?,
@@ -101,7 +99,7 @@ impl<M: Machine> Replica<M> {
     /// Returns an error if our clock differs from the other voters', or has jumped.
     pub(crate) fn clock_error(&self) -> Option<ProposeError> {
         let metrics = self.inner.raft.metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let clocks = &self.inner.clocks;
         let checked = clocks.check(clocks.now(), now.id, now.membership_config.membership());
         checked.err().filter(|error| {
@@ -126,22 +124,11 @@ impl<M: Machine> Replica<M> {
         self.inner.can_win.load(Ordering::Relaxed) && !self.inner.probation.is_active()
     }
 
-    /// Starts an election if this member may be a candidate and its election timeout has passed.
-    async fn start_due_election(&self) {
-        let due =
-            self.may_be_candidate() && self.inner.elections.should_start(&self.inner.raft.metrics().borrow());
-        if due {
-            tracing::info!("starting an election: no contact with a leader");
-            // `watch_core` handles a core that has stopped.
-            let _ = self.inner.raft.trigger().elect().await;
-        }
-    }
-
     /// Finishes a membership change that another leader began, once its first step is applied.
     async fn finish_interrupted_change(&self) {
         let applied = {
             let metrics = self.inner.raft.metrics();
-            let now = metrics.borrow();
+            let now = metrics.borrow_watched();
             let changed = now.membership_config.log_id().map(|id| id.index);
             now.state == ServerState::Leader && now.last_applied.map(|id| id.index) >= changed
         };

@@ -58,9 +58,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use openraft::error::{CheckIsLeaderError, Fatal, InitializeError, RaftError};
-use openraft::metrics::RaftServerMetrics;
-use openraft::{Config, Raft, RaftMetrics, ServerState, SnapshotPolicy};
+use openraft::errors::{Fatal, InitializeError, LinearizableReadError, RaftError};
+use openraft::rt::WatchReceiver;
+use openraft::{Config, ReadPolicy, ServerState, SnapshotPolicy};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
@@ -69,10 +69,10 @@ use self::failure::Failures;
 use self::limits::Cadence;
 use self::persistence::log::LogStore;
 use self::persistence::log_retention::LogRetention;
-use self::persistence::state::{Progress, StateMachine};
+use self::persistence::state::{Progress, Raft, StateMachine};
 use self::probation::Probation;
 use self::proposer::{Proposed, Proposer};
-use self::rpc::election_workaround::ElectionTracker;
+use self::rpc::contacts::Contacts;
 use self::rpc::network::NetworkFactory;
 use self::rpc::reversion::KnownEntries;
 use self::types::Types;
@@ -85,7 +85,7 @@ pub struct Replica<M: Machine> {
 
 struct Inner<M: Machine> {
     member: MemberId,
-    raft: Raft<Types<M>>,
+    raft: Raft<M>,
     storage: Arc<Storage>,
     queue: mpsc::Sender<Queued<Proposed<M::Reply>>>,
     progress: Progress,
@@ -96,7 +96,7 @@ struct Inner<M: Machine> {
     /// Locked while an entry is written, and during a leadership transfer.
     proposing: Arc<Mutex<()>>,
     network: NetworkFactory,
-    elections: ElectionTracker,
+    contacts: Contacts,
     /// The result of the latest pre-vote; false while there is a leader.
     can_win: AtomicBool,
     probation: Probation,
@@ -150,7 +150,7 @@ impl<M: Machine> Replica<M> {
             Ok(Progress::new(revision, view.applied_next()?))
         })?;
         let clocks = Clocks::new(clock);
-        let log = LogStore::new(member, storage.clone(), failures.clone(), progress.applied_next.subscribe());
+        let log = LogStore::new(storage.clone(), failures.clone(), progress.applied_next.subscribe());
         let retention = LogRetention::new(cadence.retention);
         let probation = Probation::default();
         let state = StateMachine::new(
@@ -161,13 +161,16 @@ impl<M: Machine> Replica<M> {
             retention.clone(),
             probation.clone(),
         );
-        let elections = ElectionTracker::default();
+        let contacts = Contacts::default();
         let known_entries = KnownEntries::default();
         let network =
-            NetworkFactory::new(peers, clocks.clone(), retention, elections.clone(), known_entries.clone());
-        let raft = Raft::new(member, Arc::new(config(cadence)?), network.clone(), log, state)
-            .await
-            .map_err(|fatal| stopped(&failures, fatal))?;
+            NetworkFactory::new(peers, clocks.clone(), retention, contacts.clone(), known_entries.clone());
+        let raft = Raft::new(member, Arc::new(config(cadence)?), network.clone(), log, state).await.map_err(
+            |error| match error {
+                RaftError::APIError(error) => OpenError::Limits(Box::new(error)),
+                RaftError::Fatal(fatal) => stopped(&failures, fatal),
+            },
+        )?;
 
         let (queue, waiting) = mpsc::channel(limits::QUEUE_COMMANDS);
         let proposing = Arc::new(Mutex::new(()));
@@ -178,7 +181,7 @@ impl<M: Machine> Replica<M> {
             failures: failures.clone(),
         };
         tokio::spawn(proposer.run(Batches::new(waiting, cadence.commands)));
-        tokio::spawn(watch_core(raft.server_metrics(), raft.metrics(), failures.clone()));
+        tokio::spawn(watch_core(&raft, failures.clone()));
         let changing = Mutex::new(());
         let inner = Arc::new(Inner {
             member,
@@ -191,7 +194,7 @@ impl<M: Machine> Replica<M> {
             changing,
             proposing,
             network: network.clone(),
-            elections,
+            contacts,
             can_win: AtomicBool::new(false),
             probation,
             known_entries,
@@ -211,9 +214,7 @@ impl<M: Machine> Replica<M> {
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                 Err(InitializeReplicaError::AlreadyInitialized { applied: self.status().applied })
             }
-            Err(RaftError::APIError(InitializeError::NotInMembers(error))) => {
-                Err(InitializeReplicaError::Refused(error.to_string()))
-            }
+            Err(RaftError::APIError(error)) => Err(InitializeReplicaError::Refused(error.to_string())),
             Err(RaftError::Fatal(fatal)) => Err(stopped(&self.inner.failures, fatal).into()),
         }
     }
@@ -237,7 +238,7 @@ impl<M: Machine> Replica<M> {
             return Err(ProposeError::TooLarge { found: command.len(), expected: limits::COMMAND_BYTES });
         }
         // A follower's caller forwards the command, and need not wait for a batch here.
-        let leads = proposer::leads(&self.inner.raft.metrics().borrow());
+        let leads = proposer::leads(&self.inner.raft.metrics().borrow_watched());
         if !self.inner.failures.stopping() {
             leads.map_err(|error| self.with_known_leader(error))?;
         }
@@ -256,34 +257,19 @@ impl<M: Machine> Replica<M> {
         let inner = &self.inner;
         {
             let metrics = inner.raft.metrics();
-            let now = metrics.borrow();
+            let now = metrics.borrow_watched();
             proposer::leads(&now).map_err(|error| self.with_known_leader(error))?;
             inner.clocks.check(inner.clocks.now(), now.id, now.membership_config.membership())?;
         }
-        match self.confirm_leadership().await {
-            Ok(index) => Ok(index),
-            Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(forward))) => {
+        match inner.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
+            Ok((read, _)) => Ok(read.log_id().index),
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
                 Err(ProposeError::NotLeading { leader: forward.leader_id.filter(|id| *id != inner.member) })
             }
-            Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
                 Err(ProposeError::NotLeading { leader: None })
             }
             Err(RaftError::Fatal(fatal)) => Err(proposer::ended(&fatal, &inner.failures)),
-        }
-    }
-
-    /// openraft waits only one heartbeat for the majority, which followers miss while their disks are busy.
-    async fn confirm_leadership(
-        &self,
-    ) -> Result<u64, RaftError<MemberId, CheckIsLeaderError<MemberId, Member>>> {
-        let mut rounds = 1..limits::READ_INDEX_ROUNDS;
-        loop {
-            let began = tokio::time::Instant::now();
-            match self.inner.raft.get_read_log_id().await {
-                Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)))
-                    if began.elapsed() >= limits::HEARTBEAT && rounds.next().is_some() => {}
-                result => return result.map(|(read, _)| read.map_or(0, |id| id.index)),
-            }
         }
     }
 
@@ -297,7 +283,7 @@ impl<M: Machine> Replica<M> {
     /// Returns true if this replica is the only voter: no other member can then check its clock.
     pub fn is_alone(&self) -> bool {
         let metrics = self.inner.raft.metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         now.membership_config.membership().voter_ids().eq([self.inner.member])
     }
 
@@ -308,7 +294,7 @@ impl<M: Machine> Replica<M> {
     }
 
     fn known_leader(&self, leader: Option<MemberId>) -> Option<MemberId> {
-        self.inner.elections.known_leader(self.inner.member, leader)
+        self.inner.contacts.known_leader(self.inner.member, leader)
     }
 
     /// Removes the leader hint from a `NotLeading` error if that leader has gone silent.
@@ -351,7 +337,7 @@ impl<M: Machine> Replica<M> {
 
     /// Returns true if this replica leads, as far as it knows.
     pub fn leads(&self) -> bool {
-        self.inner.raft.metrics().borrow().state == ServerState::Leader
+        self.inner.raft.metrics().borrow_watched().state == ServerState::Leader
     }
 
     /// Returns true if the group has a leader, as far as this replica knows: another member, or this one if a
@@ -374,7 +360,7 @@ impl<M: Machine> Replica<M> {
         // The metrics of openraft may still lack an entry whose proposer has its reply.
         let applied = self.inner.progress.applied_next.borrow().checked_sub(1);
         let metrics = self.inner.raft.metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let membership = now.membership_config.membership();
         let leading = now.state == ServerState::Leader;
         let leader = self.known_leader(now.current_leader);
@@ -387,7 +373,7 @@ impl<M: Machine> Replica<M> {
             term: now.current_term,
             applied,
             last_log: now.last_log_index.max(applied),
-            quorum_silence: now.millis_since_quorum_ack.filter(|_| leading).map(Duration::from_millis),
+            quorum_silence: proposer::quorum_silence(&now),
         }
     }
 
@@ -400,7 +386,7 @@ impl<M: Machine> Replica<M> {
     /// Returns the time since the last contact with each of the other members; members without any contact
     /// are left out.
     pub fn silences(&self) -> BTreeMap<MemberId, Duration> {
-        self.inner.elections.silences()
+        self.inner.contacts.silences()
     }
 
     /// Waits until the replica stops because its disk or state failed.
@@ -449,9 +435,9 @@ impl<M: Machine> Replica<M> {
             return Ok(());
         }
         if !leads {
-            inner.raft.trigger().elect().await.map_err(stopped)?;
+            inner.raft.trigger().elect(false).await.map_err(stopped)?;
         }
-        let settled = metrics.wait_for(|now| {
+        let settled = metrics.wait_until(|now| {
             let applied = now.last_applied.map(|id| id.index);
             now.state == ServerState::Leader && applied >= now.last_log_index
         });
@@ -512,21 +498,20 @@ pub struct Status {
 }
 
 /// Reports a Raft core that ended without an error of our storage.
-async fn watch_core(
-    mut server_metrics: watch::Receiver<RaftServerMetrics<MemberId, Member>>,
-    metrics: watch::Receiver<RaftMetrics<MemberId, Member>>,
-    failures: Failures,
-) {
-    // `server_metrics` closes when the core ends. `metrics` has the reason, but other holders keep that channel open.
-    while server_metrics.changed().await.is_ok() {}
-    let what = match &metrics.borrow().running_state {
-        Err(fatal) => fatal.to_string(),
-        Ok(()) => "the Raft core has stopped".to_owned(),
-    };
-    failures.report_message(what);
+fn watch_core<M: Machine>(raft: &Raft<M>, failures: Failures) -> impl Future<Output = ()> + use<M> {
+    let (mut server_metrics, metrics) = (raft.server_metrics(), raft.metrics());
+    async move {
+        // `server_metrics` closes when the core ends. `metrics` has the reason, but other holders keep that channel open.
+        while server_metrics.changed().await.is_ok() {}
+        let what = match &metrics.borrow_watched().running_state {
+            Err(fatal) => fatal.to_string(),
+            Ok(()) => "the Raft core has stopped".to_owned(),
+        };
+        failures.report_message(what);
+    }
 }
 
-fn stopped(failures: &Failures, fatal: Fatal<MemberId>) -> OpenError {
+fn stopped<M: Machine>(failures: &Failures, fatal: Fatal<Types<M>>) -> OpenError {
     failures.report_message(fatal.to_string());
     OpenError::Failed(failures.first().unwrap_or_else(|| Failure { what: fatal.to_string().into() }))
 }
@@ -545,6 +530,10 @@ fn config(cadence: Cadence) -> Result<Config, OpenError> {
         purge_batch_size: cadence.purge,
         // Enabled by `leader_tasks` while this member can win.
         enable_elect: false,
+        // The storage may be an older copy: a former leader is on probation like any other member.
+        enable_leader_restore: Some(false),
+        // A follower whose older data were put back is sent what it lacks.
+        allow_log_reversion: Some(true),
         ..Config::default()
     }
     .validate()

@@ -51,9 +51,6 @@ pub const APPEND_BYTES_FIRST: usize = 64 << 10;
 /// The smallest append, for slow links.
 pub const APPEND_BYTES_MIN: usize = 32 << 10;
 
-/// An append with fewer bytes and no response within a heartbeat was probably lost, and is sent again.
-pub const APPEND_BYTES_SMALL: usize = 8 << 10;
-
 /// The time limit for a response, in addition to the transfer time. An append waits for its fsync.
 pub const ANSWER: Duration = Duration::from_secs(2);
 
@@ -61,11 +58,8 @@ pub const ANSWER: Duration = Duration::from_secs(2);
 /// seconds.
 pub const LINK_BYTES_A_SECOND: usize = 50_000;
 
-/// A leader's heartbeat interval. openraft checks its own clock every one and a half intervals.
+/// A leader's heartbeat interval.
 pub const HEARTBEAT: Duration = Duration::from_millis(300);
-
-/// How many heartbeats a leader waits for the majority that confirms a read: as long as its lease.
-pub const READ_INDEX_ROUNDS: u32 = 4;
 
 /// The shortest time that a manager waits after the leader's lease has expired before it becomes a candidate.
 /// Also how long a candidate waits for a vote: the voter writes it to disk first.

@@ -1,18 +1,19 @@
 //! The group's members and their changes, one change at a time.
 //!
-//! Voters change in two log entries (joint consensus). If a change is interrupted between them, the next
-//! leader finishes it (`leader_tasks`).
+//! Voters change in one log entry if each old majority overlaps each new one, and otherwise in two (joint consensus).
+//! If a change is interrupted between them, the next leader finishes it (`leader_tasks`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
-use openraft::{ChangeMembers, RaftMetrics};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::rt::WatchReceiver;
+use openraft::{ChangeMembers, ServerState};
 use tokio::time::timeout;
 
 use super::error::{MembershipError, ProposeError};
 use super::state_machine::Machine;
-use super::types::{Member, MemberId};
+use super::types::{Member, MemberId, Metrics};
 use super::{Replica, limits, proposer};
 
 /// A member according to this replica's current membership.
@@ -35,7 +36,7 @@ impl<M: Machine> Replica<M> {
     /// Returns the members, by number.
     pub fn members(&self) -> Vec<MemberStatus> {
         let metrics = self.inner.raft.metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let membership = now.membership_config.membership();
         let voters: BTreeSet<MemberId> = membership.voter_ids().collect();
         let status = |(id, member): (&MemberId, &Member)| MemberStatus {
@@ -52,7 +53,7 @@ impl<M: Machine> Replica<M> {
     /// that was committed before it was added.
     pub fn is_member(&self) -> bool {
         let metrics = self.inner.raft.metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         now.membership_config.membership().get_node(&self.inner.member).is_some()
     }
 
@@ -60,7 +61,7 @@ impl<M: Machine> Replica<M> {
     /// stops first.
     pub async fn wait_member(&self) -> bool {
         let mut metrics = self.inner.raft.metrics();
-        let waited = metrics.wait_for(|now| {
+        let waited = metrics.wait_until(|now| {
             let membership = &now.membership_config;
             let applied = now.last_applied.map(|id| id.index);
             membership.membership().get_node(&now.id).is_some()
@@ -88,9 +89,9 @@ impl<M: Machine> Replica<M> {
     /// Returns true if a learner could become a voter now: it responds and has the newest entries. Only the
     /// leader knows.
     pub fn is_ready_to_vote(&self, id: MemberId) -> bool {
-        let silence = self.inner.elections.silences().get(&id).copied();
+        let silence = self.inner.contacts.silences().get(&id).copied();
         let metrics = self.inner.raft.metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         silence.is_some_and(|silence| silence < limits::QUORUM_SILENCE) && is_caught_up(&now, id, 0)
     }
 
@@ -98,7 +99,7 @@ impl<M: Machine> Replica<M> {
     /// Until the change is complete, commits also need a majority of the former voters (joint consensus).
     pub async fn wait_votes(&self, id: MemberId, limit: Duration) -> bool {
         let mut metrics = self.inner.raft.metrics();
-        let votes = metrics.wait_for(|now| {
+        let votes = metrics.wait_until(|now| {
             let membership = now.membership_config.membership();
             let last = now.membership_config.log_id();
             let over = membership.get_joint_config().len() == 1
@@ -129,7 +130,7 @@ impl<M: Machine> Replica<M> {
         if self.members().iter().filter(|member| member.voter).count() == 1 {
             return Err(MembershipError::LastVoter { id });
         }
-        let silences = self.inner.elections.silences();
+        let silences = self.inner.contacts.silences();
         let has_contact = |id| silences.get(&id).is_some_and(|silence| *silence < limits::QUORUM_SILENCE);
         self.require_remaining_majority(id, has_contact)?;
         self.change(ChangeMembers::RemoveVoters(ids)).await
@@ -163,7 +164,7 @@ impl<M: Machine> Replica<M> {
     }
 
     fn member(&self, id: MemberId) -> Result<MemberStatus, MembershipError> {
-        proposer::leads(&self.inner.raft.metrics().borrow()).map_err(to_membership_error)?;
+        proposer::leads(&self.inner.raft.metrics().borrow_watched()).map_err(to_membership_error)?;
         let members = self.members();
         let found = members.iter().find(|member| member.id == id).cloned();
         found.ok_or_else(|| MembershipError::NotAMember {
@@ -194,16 +195,22 @@ impl<M: Machine> Replica<M> {
     /// Returns true if a change has completed its first step only.
     pub(super) fn is_joint(&self) -> bool {
         let metrics = self.inner.raft.metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         now.membership_config.membership().get_joint_config().len() > 1
     }
 
     /// Makes the change. Removed voters are not kept as learners.
     async fn apply_change(&self, changes: ChangeMembers<MemberId, Member>) -> Result<(), MembershipError> {
         let raft = &self.inner.raft;
+        let mut metrics = raft.metrics();
+        // A new leader must commit an entry of its own first.
+        let established = metrics.wait_until(|now| {
+            now.state != ServerState::Leader
+                || now.last_applied.is_some_and(|id| id.leader_id == now.vote.leader_id)
+        });
+        let _ = timeout(limits::QUORUM_SILENCE, established).await;
         let before = {
-            let metrics = raft.metrics();
-            let now = metrics.borrow();
+            let now = metrics.borrow_watched();
             proposer::leads(&now).map_err(to_membership_error)?;
             // A removed leader still leads for a moment, but openraft panics at a further change.
             if now.membership_config.membership().get_node(&now.id).is_none() {
@@ -214,13 +221,10 @@ impl<M: Machine> Replica<M> {
         let changed = timeout(limits::MEMBERSHIP, raft.change_membership(changes, false)).await;
         let Ok(changed) = changed else { return Err(MembershipError::Unknown) };
         // If the membership has changed although the call failed, only the second step is missing.
-        let begun = *raft.metrics().borrow().membership_config.log_id() != before;
+        let begun = *raft.metrics().borrow_watched().membership_config.log_id() != before;
         changed.map(drop).map_err(|error| match error {
             RaftError::APIError(_) if begun => MembershipError::Unknown,
-            // As with commands: the entry may be in another member's log.
-            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => MembershipError::Unknown,
             RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
-                ChangeMembershipError::InProgress(_) => MembershipError::InProgress,
                 ChangeMembershipError::EmptyMembership(_) => {
                     MembershipError::LastVoter { id: self.inner.member }
                 }
@@ -228,20 +232,24 @@ impl<M: Machine> Replica<M> {
                     id: missing.node_id,
                     members: self.members().iter().map(|member| member.id).collect(),
                 },
+                // An earlier entry is not committed yet. The other refusals are for changes that we do not make.
+                _ => MembershipError::InProgress,
             },
+            // As with commands: the entry may be in another member's log.
+            RaftError::APIError(_) => MembershipError::Unknown,
             RaftError::Fatal(fatal) => to_membership_error(proposer::ended(&fatal, &self.inner.failures)),
         })
     }
 
     async fn wait_caught_up(&self, id: MemberId, limit: Duration) -> Result<(), MembershipError> {
         let mut metrics = self.inner.raft.metrics();
-        let target = metrics.borrow().membership_config.log_id().map_or(0, |id| id.index);
-        let waited = metrics.wait_for(|now| {
+        let target = metrics.borrow_watched().membership_config.log_id().map_or(0, |id| id.index);
+        let waited = metrics.wait_until(|now| {
             // Stop waiting if leadership is lost: only the leader knows a member's progress.
             now.replication.is_none() || is_caught_up(now, id, target)
         });
         let waited = timeout(limit, waited).await.map(|waited| waited.is_ok());
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         if now.replication.is_none() {
             return Err(proposer::leads(&now).map_or_else(to_membership_error, |()| MembershipError::Unknown));
         }
@@ -259,13 +267,13 @@ impl<M: Machine> Replica<M> {
 }
 
 /// Returns true if member `id` has the newest entries, including the entry at index `target`.
-fn is_caught_up(now: &RaftMetrics<MemberId, Member>, id: MemberId, target: u64) -> bool {
+fn is_caught_up<M: Machine>(now: &Metrics<M>, id: MemberId, target: u64) -> bool {
     let last = now.last_log_index.unwrap_or(0);
     let near = last.saturating_sub(limits::CAUGHT_UP_ENTRIES).max(target);
     matched(now, id).is_some_and(|matched| matched >= near)
 }
 
-pub(crate) fn matched(now: &RaftMetrics<MemberId, Member>, id: MemberId) -> Option<u64> {
+pub(crate) fn matched<M: Machine>(now: &Metrics<M>, id: MemberId) -> Option<u64> {
     let log_id = now.replication.as_ref()?.get(&id)?.as_ref()?;
     Some(log_id.index)
 }

@@ -2,13 +2,17 @@
 //!
 //! The random numbers are not secret: they only spread elections in time.
 
+mod watch;
+
 use std::cell::Cell;
 use std::future::Future;
 use std::time::Duration;
 
-use openraft::async_runtime::{AsyncRuntime, TokioOneShotSender};
-use openraft::{OptionalSend, TokioInstant, TokioRuntime};
-use rand::RngCore;
+use openraft::OptionalSend;
+use openraft::rt::AsyncRuntime;
+use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime};
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
 use tokio::task::JoinHandle;
 
 thread_local! {
@@ -21,9 +25,9 @@ pub fn seed_elections(seed: Option<u64>) {
     SEED.set(seed);
 }
 
-/// tokio, except for its random numbers.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Runtime;
+/// tokio, except for what is random.
+#[derive(Debug)]
+pub(super) struct Runtime(TokioRuntime);
 
 impl AsyncRuntime for Runtime {
     type JoinError = tokio::task::JoinError;
@@ -32,10 +36,19 @@ impl AsyncRuntime for Runtime {
     type Instant = TokioInstant;
     type TimeoutError = tokio::time::error::Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
-    type ThreadLocalRng = ElectionRng;
-    type OneshotSender<T: OptionalSend> = TokioOneShotSender<T>;
-    type OneshotReceiverError = tokio::sync::oneshot::error::RecvError;
-    type OneshotReceiver<T: OptionalSend> = tokio::sync::oneshot::Receiver<T>;
+    type ThreadLocalRng = SmallRng;
+    type Mpsc = TokioMpsc;
+    type Watch = watch::OrderedWatch;
+    type Oneshot = TokioOneshot;
+    type Mutex<T: OptionalSend + 'static> = TokioMutex<T>;
+
+    fn new(threads: usize) -> Runtime {
+        Runtime(TokioRuntime::new(threads))
+    }
+
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
+        self.0.block_on(future)
+    }
 
     fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
     where
@@ -71,45 +84,16 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::is_panic(join_error)
     }
 
-    fn thread_rng() -> ElectionRng {
-        ElectionRng
-    }
-
-    fn oneshot<T: OptionalSend>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
-        TokioRuntime::oneshot()
+    fn thread_rng() -> SmallRng {
+        let seed = SEED.replace(SEED.get().map(|seed| seed.wrapping_add(1)));
+        seed.map_or_else(|| SmallRng::from_rng(&mut TokioRuntime::thread_rng()), SmallRng::seed_from_u64)
     }
 }
 
-/// The system's random numbers, or those from the thread's seed.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ElectionRng;
-
-impl RngCore for ElectionRng {
-    fn next_u32(&mut self) -> u32 {
-        (self.next_u64() >> 32) as u32
-    }
-
-    fn next_u64(&mut self) -> u64 {
-        let Some(seed) = SEED.get() else {
-            return rand::thread_rng().next_u64();
-        };
-        // SplitMix64 (Steele, Lea, Flood 2014).
-        let state = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        SEED.set(Some(state));
-        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
-        for chunk in bytes.chunks_mut(size_of::<u64>()) {
-            let drawn = self.next_u64().to_be_bytes();
-            chunk.copy_from_slice(&drawn[..chunk.len()]);
-        }
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), rand::Error> {
-        self.fill_bytes(bytes);
-        Ok(())
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_runtime_passes_the_tests_of_openraft() {
+        openraft::testing::runtime::Suite::<super::Runtime>::test_all();
     }
 }

@@ -148,11 +148,11 @@ async fn i4_applied_entries_cannot_be_truncated() {
     propose(&replica, "web-1").await.unwrap();
     let (inner, last) = (&replica.inner, replica.status().applied.unwrap());
     let applied_next = inner.progress.applied_next.subscribe();
-    let mut log = LogStore::new(inner.member, inner.storage.clone(), Failures::new(), applied_next);
-    let id = |index| types::LogId::new(openraft::CommittedLeaderId::new(1, 1), index);
-    RaftLogStorage::<Types<Ledger>>::truncate(&mut log, id(last)).await.unwrap_err();
+    let mut log = LogStore::new(inner.storage.clone(), Failures::new(), applied_next);
+    let id = |index| Some(types::log_id(1, 1, index));
+    RaftLogStorage::<Types<Ledger>>::truncate_after(&mut log, id(last - 1)).await.unwrap_err();
     assert_eq!(inner.storage.last_entry().unwrap().map(|(index, _)| index), Some(last));
-    RaftLogStorage::<Types<Ledger>>::truncate(&mut log, id(last + 1)).await.unwrap();
+    RaftLogStorage::<Types<Ledger>>::truncate_after(&mut log, id(last)).await.unwrap();
 }
 
 #[tokio::test]
@@ -225,7 +225,7 @@ async fn a_long_log_is_purged_and_the_state_survives() {
         propose(&replica, &format!("node-{n}")).await.unwrap();
     }
     let mut metrics = replica.inner.raft.metrics();
-    metrics.wait_for(|now| now.purged.is_some()).await.unwrap();
+    metrics.wait_until(|now| now.purged.is_some()).await.unwrap();
     let kept = replica.inner.storage.entries(..).unwrap().len() as u64;
     assert!(kept < entries, "{kept} of {entries} entries are left");
     drop(metrics);
@@ -253,8 +253,8 @@ async fn a_snapshot_replaces_the_whole_state_or_nothing() {
         Probation::default(),
     );
     let mut builder = sender.get_snapshot_builder().await;
-    let built: openraft::Snapshot<Types<Ledger>> = builder.build_snapshot().await.unwrap();
-    let SnapshotData::Live(mut outgoing) = *built.snapshot else { panic!("a built snapshot is live") };
+    let built = RaftSnapshotBuilder::<Types<Ledger>>::build_snapshot(&mut builder).await.unwrap();
+    let SnapshotData::Live(mut outgoing) = built.snapshot else { panic!("a built snapshot is live") };
     let mut chunks = Vec::new();
     while let Some(chunk) = outgoing.next_chunk().unwrap() {
         chunks.push(chunk);
@@ -281,20 +281,17 @@ async fn a_snapshot_replaces_the_whole_state_or_nothing() {
             1 => drop(chunks.remove(1)),
             _ => drop(chunks.pop()),
         }
-        let data = receiver.begin_receiving_snapshot().await.unwrap();
-        let SnapshotData::Received(mut incoming) = *data else { panic!("a begun snapshot is received") };
+        let mut incoming = Incoming::new(storage.spool().unwrap());
         let accepted: Result<(), _> = chunks.iter().try_for_each(|chunk| incoming.accept(chunk));
-        let installed =
-            receiver.install_snapshot(&built.meta, Box::new(SnapshotData::Received(incoming))).await;
+        let installed = receiver.install_snapshot(&built.meta, SnapshotData::Received(incoming)).await;
         assert_eq!(accepted.is_ok(), damage == 2, "{accepted:?}");
         installed.unwrap_err();
         assert_eq!(names(&storage.view().unwrap()), 0);
     }
 
-    let data = receiver.begin_receiving_snapshot().await.unwrap();
-    let SnapshotData::Received(mut incoming) = *data else { panic!("a begun snapshot is received") };
+    let mut incoming = Incoming::new(storage.spool().unwrap());
     chunks.iter().try_for_each(|chunk| incoming.accept(chunk)).unwrap();
-    receiver.install_snapshot(&built.meta, Box::new(SnapshotData::Received(incoming))).await.unwrap();
+    receiver.install_snapshot(&built.meta, SnapshotData::Received(incoming)).await.unwrap();
     assert!(
         probation.is_active(),
         "it had no contact with a leader meanwhile and must not become a candidate yet"

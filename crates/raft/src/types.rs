@@ -3,8 +3,8 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use openraft::impls::OneshotResponder;
-use openraft::{Entry, RaftTypeConfig};
+use openraft::impls::{BoxedErrorSource, InlineBatch, ProgressResponder};
+use openraft::{ChangeMembers, OptionalSend, RaftMetrics, RaftTypeConfig};
 
 use super::runtime::Runtime;
 use super::snapshot::SnapshotData;
@@ -56,19 +56,34 @@ impl<M: Machine> RaftTypeConfig for Types<M> {
     type R = Replies<M>;
     type NodeId = MemberId;
     type Node = Member;
-    type Entry = Entry<Types<M>>;
-    type SnapshotData = SnapshotData;
+    type Term = u64;
+    type LeaderId = LeaderId;
+    type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = ChangeMembers<MemberId, Member>;
+    type Payload = Payload;
+    type Entry = Entry;
+    type Responder<T: OptionalSend + 'static> = ProgressResponder<Self, T>;
+    type Batch<T: OptionalSend + 'static> = InlineBatch<T>;
     type AsyncRuntime = Runtime;
-    type Responder = OneshotResponder<Types<M>>;
+    type ErrorSource = BoxedErrorSource;
 }
 
-/// The id of a log entry.
-pub(super) type LogId = openraft::LogId<MemberId>;
-/// A vote.
-pub(super) type Vote = openraft::Vote<MemberId>;
+pub(super) type Metrics<M> = RaftMetrics<Types<M>>;
+/// A term and its leader. One term can have several leaders, in the order of their numbers.
+pub(super) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, MemberId>;
+pub(super) type LogId = openraft::LogId<LeaderId>;
+pub(super) type Vote = openraft::Vote<LeaderId>;
+pub(super) type Entry = openraft::Entry<LeaderId, Payload>;
+pub(super) type Payload = openraft::EntryPayload<Batch, Membership>;
 /// The members and voters.
 pub(super) type Membership = openraft::Membership<MemberId, Member>;
 /// The membership, with the log id of its entry.
-pub(super) type StoredMembership = openraft::StoredMembership<MemberId, Member>;
-/// A storage error in openraft's type: it stops the Raft core.
-pub(super) type RaftStorageError = openraft::StorageError<MemberId>;
+pub(super) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+pub(super) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotData>;
+pub(super) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
+
+/// Returns the id of the entry that `leader` appended at `index` in `term`.
+pub(super) fn log_id(term: u64, leader: MemberId, index: u64) -> LogId {
+    LogId::new(LeaderId { term, node_id: leader }, index)
+}

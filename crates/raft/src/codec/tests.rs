@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::tests::Ledger;
 use super::*;
+use crate::types::Payload;
 
 fn log_id() -> LogId {
-    LogId::new(CommittedLeaderId::new(3, 1), 258)
+    super::log_id(3, 1, 258)
 }
 
 fn membership() -> Membership {
     let member = |address: &str| Member { address: address.to_owned() };
     let nodes = BTreeMap::from([(1, member("m1:7443")), (2, member(""))]);
-    Membership::new(vec![BTreeSet::from([1]), BTreeSet::from([1, 2])], nodes)
+    Membership::new(vec![BTreeSet::from([1]), BTreeSet::from([1, 2])], nodes).unwrap()
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -35,7 +35,7 @@ fn votes_and_log_ids_have_golden_bytes() {
 fn entries_have_golden_bytes() {
     let batch = Batch { at: -2, commands: vec![b"ab".to_vec(), Vec::new()] };
     let head = "000000000000000300000000000000010000000000000102";
-    let cases: [(EntryPayload<Types<Ledger>>, String); 3] = [
+    let cases: [(Payload, String); 3] = [
         (EntryPayload::Blank, format!("0104{head}")),
         (
             EntryPayload::Normal(batch),
@@ -56,7 +56,7 @@ fn entries_have_golden_bytes() {
         let entry = Entry { log_id: log_id(), payload };
         let bytes = encode_entry(&entry);
         assert_eq!(hex(&bytes), golden);
-        assert_eq!(decode_entry::<Ledger>(&bytes).unwrap(), entry);
+        assert_eq!(decode_entry(&bytes).unwrap(), entry);
         assert_eq!(decode_entry_log_id(&bytes).unwrap(), log_id());
     }
 }

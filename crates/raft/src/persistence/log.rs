@@ -3,11 +3,12 @@
 //! An entry is on disk before openraft is notified.
 
 use std::fmt::Debug;
+use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{AnyError, Entry, LogState, OptionalSend, RaftLogReader, StorageIOError};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
 use tokio::sync::watch;
 
 use crate::binary_format::DecodeError;
@@ -17,13 +18,11 @@ use crate::limits::{REPLICATE_BYTES, REPLICATE_ENTRIES};
 use crate::state_machine::Machine;
 use crate::storage::log::LogMeta;
 use crate::storage::{Storage, StorageError, blocking};
-use crate::types::{LogId, MemberId, RaftStorageError, Types, Vote};
+use crate::types::{Entry, LogId, Types, Vote};
 
 /// The log of this replica.
 #[derive(Clone, Debug)]
 pub(crate) struct LogStore {
-    /// The member that this log belongs to.
-    member: MemberId,
     storage: Arc<Storage>,
     failures: Failures,
     /// One more than the index of the last applied entry.
@@ -35,12 +34,11 @@ pub(crate) struct LogStore {
 
 impl LogStore {
     pub(crate) fn new(
-        member: MemberId,
         storage: Arc<Storage>,
         failures: Failures,
         applied_next: watch::Receiver<u64>,
     ) -> LogStore {
-        LogStore { member, storage, failures, applied_next, committed: None }
+        LogStore { storage, failures, applied_next, committed: None }
     }
 
     /// Waits until the state has applied the entry at `index`, so that it can be purged.
@@ -58,21 +56,7 @@ impl LogStore {
         }
     }
 
-    fn write<T>(&self, result: Result<T, LogError>) -> Result<T, RaftStorageError> {
-        result.map_err(|error| {
-            self.failures.report(&error);
-            StorageIOError::write_logs(AnyError::new(&error)).into()
-        })
-    }
-
-    fn read<T>(&self, result: Result<T, LogError>) -> Result<T, RaftStorageError> {
-        result.map_err(|error| {
-            self.failures.report(&error);
-            StorageIOError::read_logs(AnyError::new(&error)).into()
-        })
-    }
-
-    fn entries<M: Machine>(&self, range: impl RangeBounds<u64>) -> Result<Vec<Entry<Types<M>>>, LogError> {
+    fn entries(&self, range: impl RangeBounds<u64>) -> Result<Vec<Entry>, LogError> {
         let few = match (range.start_bound(), range.end_bound()) {
             (Bound::Included(start), Bound::Excluded(end)) => end.saturating_sub(*start) <= READ_IN_PLACE,
             _ => false,
@@ -100,15 +84,17 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry<Types<M>>>, RaftStorageError> {
-        self.read(self.entries(range))
+    ) -> io::Result<Vec<Entry>> {
+        self.failures.fatal(self.entries(range))
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry<Types<M>>>, RaftStorageError> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        let bytes = self.failures.fatal(blocking(|| self.storage.log_meta(LogMeta::Vote)))?;
+        let vote = bytes.map(|bytes| codec::decode_vote(&bytes)).transpose();
+        self.failures.fatal(vote.map_err(|source| LogError::LogMeta { key: LogMeta::Vote, source }))
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let end = end.min(start.saturating_add(REPLICATE_ENTRIES));
         let read = || self.storage.entries_within(start..end, REPLICATE_BYTES);
         let rows = if end.saturating_sub(start) <= READ_IN_PLACE { read() } else { blocking(read) };
@@ -117,16 +103,16 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore {
             Some((first, _)) if *first != start => Vec::new(),
             _ => rows,
         });
-        self.read(rows.map_err(LogError::from).and_then(decode_all))
+        self.failures.fatal(rows.map_err(LogError::from).and_then(decode_all))
     }
 }
 
 impl<M: Machine> RaftLogStorage<Types<M>> for LogStore {
     type LogReader = LogStore;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types<M>>, RaftStorageError> {
-        let last_purged_log_id = self.read(self.log_id(LogMeta::Purged))?;
-        let last_log_id = self.read(self.last_log_id())?.or(last_purged_log_id);
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types<M>>> {
+        let last_purged_log_id = self.failures.fatal(self.log_id(LogMeta::Purged))?;
+        let last_log_id = self.failures.fatal(self.last_log_id())?.or(last_purged_log_id);
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 
@@ -134,68 +120,51 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), RaftStorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let bytes = codec::encode_vote(vote);
         let written = blocking(|| self.storage.set_log_meta(LogMeta::Vote, &bytes));
-        self.write(written.map_err(LogError::from))
+        self.failures.fatal(written)
     }
 
-    /// Reads the stored vote; openraft calls this once, at startup. If this member was the leader, returns
-    /// its vote as a candidate's vote, which forces an election. Otherwise openraft would resume leading
-    /// without comparing logs, and if the storage is an older copy, the entries committed since that copy
-    /// would be lost.
-    async fn read_vote(&mut self) -> Result<Option<Vote>, RaftStorageError> {
-        let read = blocking(|| self.storage.log_meta(LogMeta::Vote)).map_err(LogError::from);
-        let vote = read.and_then(|bytes| {
-            let vote = bytes.map(|bytes| codec::decode_vote(&bytes)).transpose();
-            vote.map_err(|source| LogError::LogMeta { key: LogMeta::Vote, source })
-        });
-        let own = |vote: Vote| match vote.leader_id.node_id == self.member {
-            true => Vote::new(vote.leader_id.term, self.member),
-            false => vote,
-        };
-        Ok(self.read(vote)?.map(own))
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), RaftStorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.committed = committed;
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, RaftStorageError> {
-        self.read(self.log_id(LogMeta::Committed))
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        self.failures.fatal(self.log_id(LogMeta::Committed))
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types<M>>) -> Result<(), RaftStorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types<M>>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<Types<M>>> + OptionalSend,
+        I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let rows: Vec<(u64, Vec<u8>)> =
             entries.into_iter().map(|entry| (entry.log_id.index, codec::encode_entry(&entry))).collect();
         let committed = self.committed.take().as_ref().map(codec::encode_log_id);
         let written = blocking(|| self.storage.append(rows, committed.as_deref()));
-        self.write(written.map_err(LogError::from))?;
-        callback.log_io_completed(Ok(()));
+        self.failures.fatal(written)?;
+        callback.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), RaftStorageError> {
-        let index = log_id.index;
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let index = last.next_index();
         let applied_next = *self.applied_next.borrow();
         if index < applied_next {
-            return self.write(Err(LogError::Applied { index, applied_next }));
+            return self.failures.fatal(Err(LogError::Applied { index, applied_next }));
         }
         let written = blocking(|| self.storage.truncate(index));
-        self.write(written.map_err(LogError::from))
+        self.failures.fatal(written)
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), RaftStorageError> {
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         let applied = self.wait_applied(log_id.index).await;
-        self.write(applied)?;
+        self.failures.fatal(applied)?;
         let bytes = codec::encode_log_id(&log_id);
         let written = blocking(|| self.storage.purge(log_id.index, &bytes));
-        self.write(written.map_err(LogError::from))
+        self.failures.fatal(written)
     }
 }
 
@@ -203,7 +172,7 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore {
 /// which is fast enough.
 const READ_IN_PLACE: u64 = 4;
 
-fn decode_all<M: Machine>(rows: Vec<(u64, Vec<u8>)>) -> Result<Vec<Entry<Types<M>>>, LogError> {
+fn decode_all(rows: Vec<(u64, Vec<u8>)>) -> Result<Vec<Entry>, LogError> {
     let entries = rows.into_iter().map(|(index, bytes)| {
         codec::decode_entry(&bytes).map_err(|source| LogError::Entry { index, source })
     });

@@ -3,14 +3,12 @@
 //! A member stores an entry before it learns of the commit. So without a leader, the end of its log may hold an
 //! acknowledged entry, or one that another leader has replaced.
 
-use openraft::Entry;
-
 use super::state::{MachineError, apply_entries};
 use crate::codec;
 use crate::state_machine::Machine;
 use crate::storage::log::LogMeta;
 use crate::storage::{MetaRow, StateView, Storage};
-use crate::types::Types;
+use crate::types::Entry;
 
 /// The states that a log leads to.
 #[derive(Debug)]
@@ -39,19 +37,20 @@ fn replay<M: Machine>(storage: &Storage) -> Result<Replayed, MachineError> {
     let commit_index = log_id(storage.log_meta(LogMeta::Committed)?)?.map(|id| id.index);
     let (applied, entries) = storage.unapplied()?;
     let entries =
-        entries.into_iter().map(|bytes| codec::decode_entry::<M>(&bytes)).collect::<Result<Vec<_>, _>>()?;
+        entries.into_iter().map(|bytes| codec::decode_entry(&bytes)).collect::<Result<Vec<_>, _>>()?;
     let (known, rest) =
         entries.split_at(entries.partition_point(|entry| Some(entry.log_id.index) <= commit_index));
-    let committed = after(&applied, known)?;
-    let whole = after(&committed, rest)?;
-    let last = log_id(whole.meta(MetaRow::Applied)?)?.unwrap_or_default();
-    Ok(Replayed { committed, whole, last: [last.leader_id.term, last.leader_id.node_id, last.index] })
+    let committed = after::<M>(&applied, known)?;
+    let whole = after::<M>(&committed, rest)?;
+    let last = log_id(whole.meta(MetaRow::Applied)?)?
+        .map_or([0; 3], |id| [id.leader_id.term, id.leader_id.node_id, id.index]);
+    Ok(Replayed { committed, whole, last })
 }
 
-fn after<M: Machine>(view: &StateView, entries: &[Entry<Types<M>>]) -> Result<StateView, MachineError> {
+fn after<M: Machine>(view: &StateView, entries: &[Entry]) -> Result<StateView, MachineError> {
     if entries.is_empty() {
         Ok(view.clone())
     } else {
-        view.forked(|state| apply_entries(state, entries).map(drop))
+        view.forked(|state| apply_entries::<M>(state, entries).map(drop))
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::{CommittedLeaderId, Entry, EntryPayload};
+use openraft::EntryPayload;
 
 use super::log::refuse_truncated;
 use super::replay::ReplayError;
@@ -16,7 +16,7 @@ use crate::snapshot::SnapshotError;
 use crate::state_machine::Machine;
 use crate::storage::log::LogMeta;
 use crate::storage::{Durability, MetaRow, StateView, Storage, StorageError};
-use crate::types::{Batch, LogId, Member, MemberId, Membership, StoredMembership, Types};
+use crate::types::{Batch, Entry, LogId, Member, MemberId, Membership, Payload, StoredMembership, log_id};
 
 /// Returns the term and index of the last entry that a state has applied.
 pub fn applied_in(view: &StateView) -> Result<(u64, u64), SnapshotError> {
@@ -37,9 +37,8 @@ pub fn init_single_voter(
     applied: u64,
     at: &[u8],
 ) -> Result<(), StorageError> {
-    let begin = LogId::new(CommittedLeaderId::new(term + 1, own), applied + 1);
-    let members = BTreeMap::from([(own, Member::default())]);
-    let membership = Membership::new(vec![BTreeSet::from([own])], members);
+    let begin = log_id(term + 1, own, applied + 1);
+    let membership = Membership::from(BTreeMap::from([(own, Member::default())]));
     let stored = codec::encode_stored_membership(&StoredMembership::new(Some(begin), membership));
     let id = codec::encode_log_id(&begin);
     storage.write_state(|pending| {
@@ -71,8 +70,8 @@ pub struct Group {
 }
 
 /// Reads the group from a storage.
-pub fn group<M: Machine>(storage: &Storage) -> Result<Group, SingleVoterError> {
-    let stored = StoredState::read::<M>(storage)?;
+pub fn group(storage: &Storage) -> Result<Group, SingleVoterError> {
+    let stored = StoredState::read(storage)?;
     let membership = &stored.membership;
     Ok(Group {
         voters: membership.voter_ids().collect(),
@@ -83,17 +82,17 @@ pub fn group<M: Machine>(storage: &Storage) -> Result<Group, SingleVoterError> {
 }
 
 /// Visits the entries after `applied`, up to `last`.
-fn each_entry<M: Machine>(
+fn each_entry(
     storage: &Storage,
     applied: Option<LogId>,
     last: Option<LogId>,
-    mut visit: impl FnMut(EntryPayload<Types<M>>) -> Result<(), SingleVoterError>,
+    mut visit: impl FnMut(Payload) -> Result<(), SingleVoterError>,
 ) -> Result<(), SingleVoterError> {
     let mut next = applied.map_or(0, |id| id.index + 1);
     let end = last.map_or(0, |id| id.index + 1);
     while next < end {
         for (_, bytes) in storage.entries(next..end.min(next + REPLICATE_ENTRIES))? {
-            visit(codec::decode_entry::<M>(&bytes)?.payload)?;
+            visit(codec::decode_entry(&bytes)?.payload)?;
         }
         next += REPLICATE_ENTRIES;
     }
@@ -111,7 +110,7 @@ pub fn make_single_voter<M: Machine>(
     at: i64,
     commands: &[M::Command],
 ) -> Result<(), SingleVoterError> {
-    let stored = StoredState::read::<M>(storage)?;
+    let stored = StoredState::read(storage)?;
     let last = stored.last.ok_or(SingleVoterError::Empty)?;
     let voters: BTreeSet<MemberId> = stored.membership.voter_ids().collect();
     if voters == BTreeSet::from([own]) {
@@ -120,12 +119,11 @@ pub fn make_single_voter<M: Machine>(
     let member = stored.membership.get_node(&own).cloned();
     let member = member.ok_or(SingleVoterError::NotAMember { own, voters })?;
     let term = stored.term.max(last.leader_id.term) + 1;
-    let leader = CommittedLeaderId::new(term, own);
-    let membership = Membership::new(vec![BTreeSet::from([own])], BTreeMap::from([(own, member)]));
-    let entries: [Entry<Types<M>>; 2] = [
-        Entry { log_id: LogId::new(leader, last.index + 1), payload: EntryPayload::Membership(membership) },
+    let membership = Membership::from(BTreeMap::from([(own, member)]));
+    let entries: [Entry; 2] = [
+        Entry { log_id: log_id(term, own, last.index + 1), payload: EntryPayload::Membership(membership) },
         Entry {
-            log_id: LogId::new(leader, last.index + 2),
+            log_id: log_id(term, own, last.index + 2),
             payload: EntryPayload::Normal(Batch { at, commands: commands.iter().map(M::encode).collect() }),
         },
     ];
@@ -136,13 +134,13 @@ pub fn make_single_voter<M: Machine>(
 }
 
 /// Extends the group of a single first member to three voters, two of which never existed. For tests.
-pub fn make_three<M: Machine>(storage: &Storage) -> Result<(), SingleVoterError> {
-    let stored = StoredState::read::<M>(storage)?;
+pub fn make_three(storage: &Storage) -> Result<(), SingleVoterError> {
+    let stored = StoredState::read(storage)?;
     let last = stored.last.ok_or(SingleVoterError::Empty)?;
     let member = |id: MemberId| (id, Member { address: format!("m{id}:7443") });
-    let membership = Membership::new(vec![BTreeSet::from([1, 2, 3])], BTreeMap::from([1, 2, 3].map(member)));
+    let membership = Membership::from(BTreeMap::from([1, 2, 3].map(member)));
     let log_id = LogId::new(last.leader_id, last.index + 1);
-    let entry: Entry<Types<M>> = Entry { log_id, payload: EntryPayload::Membership(membership) };
+    let entry: Entry = Entry { log_id, payload: EntryPayload::Membership(membership) };
     Ok(storage.append([(log_id.index, codec::encode_entry(&entry))], None)?)
 }
 
@@ -155,7 +153,7 @@ struct StoredState {
 }
 
 impl StoredState {
-    fn read<M: Machine>(storage: &Storage) -> Result<StoredState, SingleVoterError> {
+    fn read(storage: &Storage) -> Result<StoredState, SingleVoterError> {
         refuse_truncated(storage)?;
         let view = storage.view()?;
         let applied = view.meta(MetaRow::Applied)?.map(|bytes| codec::decode_log_id(&bytes)).transpose()?;
@@ -171,7 +169,7 @@ impl StoredState {
         let last = last.max(purged).max(applied);
         // A membership is in force from its entry on, whether that is applied or not.
         let mut membership = stored.membership().clone();
-        each_entry::<M>(storage, applied, last, |payload| {
+        each_entry(storage, applied, last, |payload| {
             if let EntryPayload::Membership(newer) = payload {
                 membership = newer;
             }

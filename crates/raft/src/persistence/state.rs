@@ -3,14 +3,14 @@
 //! The effects of an entry and its index as the last applied one are written in one transaction. Between
 //! barriers the disk may lag; after a crash openraft replays the missing entries.
 
+use std::io;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use certus_ca::store::StoreError;
-use openraft::storage::RaftStateMachine;
-use openraft::{
-    AnyError, Entry, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError,
-};
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
 
 use super::log_retention::LogRetention;
@@ -22,7 +22,9 @@ use crate::probation::Probation;
 use crate::snapshot::{Incoming, Outgoing, SnapshotData, SnapshotError};
 use crate::state_machine::{Machine, time_of};
 use crate::storage::{Applying, Durability, MetaRow, Storage, StorageError, blocking};
-use crate::types::{Batch, LogId, Member, MemberId, RaftStorageError, Replies, StoredMembership, Types};
+use crate::types::{Batch, Entry, LogId, Replies, Snapshot, SnapshotMeta, StoredMembership, Types};
+
+pub(crate) type Raft<M> = openraft::Raft<Types<M>, StateMachine<M>>;
 
 /// The progress of the state, for waiting tasks.
 #[derive(Clone, Debug)]
@@ -85,7 +87,7 @@ impl<M: Machine> StateMachine<M> {
 
     fn apply_all(
         &mut self,
-        entries: &[Entry<Types<M>>],
+        entries: &[Entry],
         durability: Durability,
     ) -> Result<Vec<Replies<M>>, MachineError> {
         let (replies, revision, applied_next) = self.storage.apply(|state| {
@@ -100,7 +102,7 @@ impl<M: Machine> StateMachine<M> {
     }
 
     /// Decides whether the state has to be durable after `entries` are applied.
-    fn durability_after(&mut self, entries: &[Entry<Types<M>>]) -> Durability {
+    fn durability_after(&mut self, entries: &[Entry]) -> Durability {
         self.bytes += entries.iter().map(command_bytes).sum::<u64>();
         let applied_next = entries.last().map_or(0, |last| last.log_id.index + 1);
         let waiting = applied_next.saturating_sub(self.storage.durable_next());
@@ -111,11 +113,7 @@ impl<M: Machine> StateMachine<M> {
         Durability::Immediate
     }
 
-    fn install(
-        &mut self,
-        meta: &SnapshotMeta<MemberId, Member>,
-        incoming: Incoming,
-    ) -> Result<(), MachineError> {
+    fn install(&mut self, meta: &SnapshotMeta, incoming: Incoming) -> Result<(), MachineError> {
         let (revision, applied_next) = self.storage.write_state(|pending| {
             incoming.install(pending)?;
             if let Some(last) = &meta.last_log_id {
@@ -131,42 +129,33 @@ impl<M: Machine> StateMachine<M> {
         self.progress.update(revision, applied_next);
         Ok(())
     }
-
-    fn written<T>(&self, result: Result<T, MachineError>) -> Result<T, RaftStorageError> {
-        result.map_err(|error| {
-            self.failures.report(&error);
-            StorageIOError::write_state_machine(AnyError::new(&error)).into()
-        })
-    }
-
-    fn read<T>(&self, result: Result<T, MachineError>) -> Result<T, RaftStorageError> {
-        result.map_err(|error| {
-            self.failures.report(&error);
-            StorageIOError::read_state_machine(AnyError::new(&error)).into()
-        })
-    }
 }
 
 impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = LiveSnapshotBuilder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), RaftStorageError> {
-        self.read(blocking(|| applied(&self.storage)))
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        self.failures.fatal(blocking(|| applied(&self.storage)))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Replies<M>>, RaftStorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<Types<M>>> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types<M>>>> + Unpin + OptionalSend,
     {
-        let entries: Vec<_> = entries.into_iter().collect();
+        let (entries, responders): (Vec<_>, Vec<_>) = entries.try_collect().await?;
         let durability = self.durability_after(&entries);
         let commands: usize = entries.iter().map(commands_of).map(<[_]>::len).sum();
         let replies = match durability {
             Durability::None if commands <= APPLIED_IN_PLACE => self.apply_all(&entries, durability),
             _ => blocking(|| self.apply_all(&entries, durability)),
         };
-        self.written(replies)
+        for (responder, replies) in responders.into_iter().zip(self.failures.fatal(replies)?) {
+            if let Some(responder) = responder {
+                responder.send(replies);
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> LiveSnapshotBuilder {
@@ -177,27 +166,18 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotData>, RaftStorageError> {
-        let spool = blocking(|| self.storage.spool());
-        let incoming = spool.map(Incoming::new).map_err(MachineError::from);
-        self.written(incoming.map(|incoming| Box::new(SnapshotData::Received(incoming))))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta<MemberId, Member>,
-        snapshot: Box<SnapshotData>,
-    ) -> Result<(), RaftStorageError> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         let _installing = self.probation.installing();
-        let installed = match *snapshot {
+        let installed = match snapshot {
             SnapshotData::Received(incoming) => blocking(|| self.install(meta, incoming)),
             SnapshotData::Live(_) => Err(MachineError::OwnSnapshot),
         };
-        self.written(installed)
+        self.failures.fatal(installed)
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types<M>>>, RaftStorageError> {
-        self.read(blocking(|| live_snapshot(&self.storage)))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        self.failures
+            .fatal(blocking(|| live_snapshot(&self.storage)))
             .map(|snapshot| snapshot.filter(|snapshot| snapshot.meta.last_log_id.is_some()))
     }
 }
@@ -211,7 +191,9 @@ pub(crate) struct LiveSnapshotBuilder {
 }
 
 impl<M: Machine> RaftSnapshotBuilder<Types<M>> for LiveSnapshotBuilder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types<M>>, RaftStorageError> {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         // openraft purges the log after building a snapshot.
         self.retention.released(&self.failures).await;
         let built = blocking(|| {
@@ -219,16 +201,13 @@ impl<M: Machine> RaftSnapshotBuilder<Types<M>> for LiveSnapshotBuilder {
             let snapshot = live_snapshot(&self.storage)?;
             snapshot.ok_or(MachineError::NothingApplied)
         });
-        built.map_err(|error| {
-            self.failures.report(&error);
-            StorageIOError::read_state_machine(AnyError::new(&error)).into()
-        })
+        self.failures.fatal(built)
     }
 }
 
 pub(super) fn apply_entries<M: Machine>(
     state: &mut Applying,
-    entries: &[Entry<Types<M>>],
+    entries: &[Entry],
 ) -> Result<Vec<Replies<M>>, MachineError> {
     let mut at = state.view.at()?;
     let mut replies = Vec::with_capacity(entries.len());
@@ -245,7 +224,7 @@ pub(super) fn apply_entries<M: Machine>(
 fn apply_entry<M: Machine>(
     state: &mut Applying,
     at: &mut i64,
-    entry: &Entry<Types<M>>,
+    entry: &Entry,
 ) -> Result<Replies<M>, MachineError> {
     match &entry.payload {
         EntryPayload::Blank => Ok(Replies(Vec::new())),
@@ -287,7 +266,7 @@ fn applied(storage: &Storage) -> Result<(Option<LogId>, StoredMembership), Machi
     Ok((id, membership))
 }
 
-fn live_snapshot<M: Machine>(storage: &Storage) -> Result<Option<Snapshot<Types<M>>>, MachineError> {
+fn live_snapshot(storage: &Storage) -> Result<Option<Snapshot>, MachineError> {
     // Take the view first, so that it excludes everything applied later.
     let view = storage.view()?;
     let Some(bytes) = view.meta(MetaRow::Applied)? else {
@@ -299,23 +278,19 @@ fn live_snapshot<M: Machine>(storage: &Storage) -> Result<Option<Snapshot<Types<
         Some(bytes) => codec::decode_stored_membership(&bytes)?,
     };
     Ok(Some(Snapshot {
-        meta: SnapshotMeta {
-            last_log_id: Some(last_log_id),
-            last_membership,
-            snapshot_id: last_log_id.to_string(),
-        },
-        snapshot: Box::new(SnapshotData::Live(Outgoing::new(Arc::new(view)))),
+        meta: SnapshotMeta { last_log_id: Some(last_log_id), last_membership },
+        snapshot: SnapshotData::Live(Outgoing::new(Arc::new(view))),
     }))
 }
 
-fn commands_of<M: Machine>(entry: &Entry<Types<M>>) -> &[Vec<u8>] {
+fn commands_of(entry: &Entry) -> &[Vec<u8>] {
     match &entry.payload {
         EntryPayload::Normal(batch) => &batch.commands,
         EntryPayload::Blank | EntryPayload::Membership(_) => &[],
     }
 }
 
-fn command_bytes<M: Machine>(entry: &Entry<Types<M>>) -> u64 {
+fn command_bytes(entry: &Entry) -> u64 {
     commands_of(entry).iter().map(|command| command.len() as u64).sum()
 }
 

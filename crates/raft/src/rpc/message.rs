@@ -3,10 +3,7 @@
 //! Like everything persisted, they begin with a version and a kind, so that a member of another version gets
 //! a clear error. Each request names its addressee; Raft's own responses carry the sender's clock.
 
-use openraft::SnapshotMeta;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::AppendEntriesRequest;
 
 use crate::binary_format::{
     DecodeError, KIND_APPEND, KIND_APPEND_ANSWER, KIND_SNAPSHOT_ANSWER, KIND_SNAPSHOT_HEAD, KIND_STAND,
@@ -14,22 +11,46 @@ use crate::binary_format::{
 };
 use crate::codec;
 use crate::state_machine::Machine;
-use crate::types::{Member, MemberId, StoredMembership, Types, Vote};
+use crate::types::{LogId, MemberId, SnapshotMeta, StoredMembership, Types, Vote};
 
 /// A request of another member.
 #[derive(Debug)]
 pub(super) enum Request<M: Machine> {
     Append(AppendEntriesRequest<Types<M>>),
-    Vote(VoteRequest<MemberId>),
+    Vote(Candidacy),
     /// The leader with this vote asks for an election.
     Stand(Vote),
+}
+
+/// A request for a vote or a pre-vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Candidacy {
+    pub(crate) vote: Vote,
+    pub(crate) last_log_id: Option<LogId>,
+}
+
+/// The response to a [`Candidacy`], with the voter's own vote and last entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Ballot {
+    pub(super) vote: Vote,
+    pub(super) vote_granted: bool,
+    pub(super) last_log_id: Option<LogId>,
+}
+
+/// The response to an append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Appended {
+    Success,
+    /// The member lacks the entry before those sent.
+    Conflict,
+    HigherVote(Vote),
 }
 
 /// The header of a snapshot, sent before its chunks.
 #[derive(Debug)]
 pub(super) struct Head {
     pub(super) vote: Vote,
-    pub(super) meta: SnapshotMeta<MemberId, Member>,
+    pub(super) meta: SnapshotMeta,
 }
 
 /// A response with the clock of its sender.
@@ -77,7 +98,7 @@ pub(super) fn encode_append<M: Machine>(
     (out.0, entries.len())
 }
 
-pub(crate) fn encode_vote_request(to: MemberId, request: &VoteRequest<MemberId>) -> Vec<u8> {
+pub(crate) fn encode_vote_request(to: MemberId, request: &Candidacy) -> Vec<u8> {
     let mut out = Writer::new(KIND_VOTE_REQUEST);
     out.u64(to);
     out.vote(&request.vote);
@@ -104,7 +125,7 @@ pub fn fuzz_decoders<M: Machine>(bytes: &[u8]) {
     let _ = (parties(bytes), decode_request::<M>(bytes), decode_head(bytes));
     let _ = (decode_append_answer(bytes), decode_vote_answer(bytes), decode_snapshot_answer(bytes));
     let _ = (codec::decode_vote(bytes), codec::decode_log_id(bytes), codec::decode_stored_membership(bytes));
-    let _ = (codec::decode_entry::<M>(bytes), codec::decode_entry_log_id(bytes));
+    let _ = (codec::decode_entry(bytes), codec::decode_entry_log_id(bytes));
 }
 
 /// Decodes a request and its addressee.
@@ -121,7 +142,7 @@ pub(super) fn decode_request<M: Machine>(bytes: &[u8]) -> Result<(MemberId, Requ
             let mut entries = Vec::new();
             let mut next = first.as_ref().map_or(0, |id| id.index.saturating_add(1));
             for _ in 0..input.length()? {
-                let entry = codec::decode_entry::<M>(input.bytes()?)?;
+                let entry = codec::decode_entry(input.bytes()?)?;
                 if entry.log_id.index != next {
                     return Err(DecodeError::Order { found: entry.log_id.index, expected: next });
                 }
@@ -130,22 +151,18 @@ pub(super) fn decode_request<M: Machine>(bytes: &[u8]) -> Result<(MemberId, Requ
             }
             Request::Append(AppendEntriesRequest { vote, prev_log_id: first, entries, leader_commit })
         }
-        _ => Request::Vote(VoteRequest { vote, last_log_id: input.optional_log_id()? }),
+        _ => Request::Vote(Candidacy { vote, last_log_id: input.optional_log_id()? }),
     };
     input.end()?;
     Ok((to, request))
 }
 
-pub(super) fn encode_append_answer(clock: i64, answer: &AppendEntriesResponse<MemberId>) -> Vec<u8> {
+pub(super) fn encode_append_answer(clock: i64, answer: &Appended) -> Vec<u8> {
     let mut out = answer_writer(KIND_APPEND_ANSWER, clock);
     match answer {
-        AppendEntriesResponse::Success => out.u8(SUCCESS),
-        AppendEntriesResponse::PartialSuccess(matched) => {
-            out.u8(PARTIAL);
-            out.optional_log_id(matched.as_ref());
-        }
-        AppendEntriesResponse::Conflict => out.u8(CONFLICT),
-        AppendEntriesResponse::HigherVote(vote) => {
+        Appended::Success => out.u8(SUCCESS),
+        Appended::Conflict => out.u8(CONFLICT),
+        Appended::HigherVote(vote) => {
             out.u8(HIGHER_VOTE);
             out.vote(vote);
         }
@@ -153,22 +170,19 @@ pub(super) fn encode_append_answer(clock: i64, answer: &AppendEntriesResponse<Me
     out.0
 }
 
-pub(super) fn decode_append_answer(
-    bytes: &[u8],
-) -> Result<Answer<AppendEntriesResponse<MemberId>>, DecodeError> {
+pub(super) fn decode_append_answer(bytes: &[u8]) -> Result<Answer<Appended>, DecodeError> {
     let (mut input, clock) = answer_reader(KIND_APPEND_ANSWER, "10", bytes)?;
     let answer = match input.u8()? {
-        SUCCESS => AppendEntriesResponse::Success,
-        PARTIAL => AppendEntriesResponse::PartialSuccess(input.optional_log_id()?),
-        CONFLICT => AppendEntriesResponse::Conflict,
-        HIGHER_VOTE => AppendEntriesResponse::HigherVote(input.vote()?),
-        found => return Err(DecodeError::Tag { what: ANSWER, found, expected: "1 to 4" }),
+        SUCCESS => Appended::Success,
+        CONFLICT => Appended::Conflict,
+        HIGHER_VOTE => Appended::HigherVote(input.vote()?),
+        found => return Err(DecodeError::Tag { what: ANSWER, found, expected: "1, 3 or 4" }),
     };
     input.end()?;
     Ok(Answer { clock, answer })
 }
 
-pub(super) fn encode_vote_answer(clock: i64, answer: &VoteResponse<MemberId>) -> Vec<u8> {
+pub(super) fn encode_vote_answer(clock: i64, answer: &Ballot) -> Vec<u8> {
     let mut out = answer_writer(KIND_VOTE_ANSWER, clock);
     out.vote(&answer.vote);
     out.u8(u8::from(answer.vote_granted));
@@ -176,13 +190,13 @@ pub(super) fn encode_vote_answer(clock: i64, answer: &VoteResponse<MemberId>) ->
     out.0
 }
 
-pub(super) fn decode_vote_answer(bytes: &[u8]) -> Result<Answer<VoteResponse<MemberId>>, DecodeError> {
+pub(super) fn decode_vote_answer(bytes: &[u8]) -> Result<Answer<Ballot>, DecodeError> {
     let (mut input, clock) = answer_reader(KIND_VOTE_ANSWER, "12", bytes)?;
     let vote = input.vote()?;
     let vote_granted = input.u8()? != 0;
     let last_log_id = input.optional_log_id()?;
     input.end()?;
-    Ok(Answer { clock, answer: VoteResponse { vote, vote_granted, last_log_id } })
+    Ok(Answer { clock, answer: Ballot { vote, vote_granted, last_log_id } })
 }
 
 pub(super) fn encode_head(to: MemberId, head: &Head) -> Vec<u8> {
@@ -192,7 +206,8 @@ pub(super) fn encode_head(to: MemberId, head: &Head) -> Vec<u8> {
     out.optional_log_id(head.meta.last_log_id.as_ref());
     out.optional_log_id(head.meta.last_membership.log_id().as_ref());
     out.membership(head.meta.last_membership.membership());
-    out.bytes(head.meta.snapshot_id.as_bytes());
+    // An id for the snapshot, which no version uses.
+    out.bytes(b"");
     out.0
 }
 
@@ -205,24 +220,22 @@ pub(super) fn decode_head(bytes: &[u8]) -> Result<(MemberId, Head), DecodeError>
     let last_log_id = input.optional_log_id()?;
     let membership_id = input.optional_log_id()?;
     let last_membership = StoredMembership::new(membership_id, input.membership()?);
-    let snapshot_id = input.text()?.to_owned();
+    input.bytes()?;
     input.end()?;
-    Ok((to, Head { vote, meta: SnapshotMeta { last_log_id, last_membership, snapshot_id } }))
+    Ok((to, Head { vote, meta: SnapshotMeta { last_log_id, last_membership } }))
 }
 
-pub(super) fn encode_snapshot_answer(clock: i64, answer: &SnapshotResponse<MemberId>) -> Vec<u8> {
+pub(super) fn encode_snapshot_answer(clock: i64, vote: &Vote) -> Vec<u8> {
     let mut out = answer_writer(KIND_SNAPSHOT_ANSWER, clock);
-    out.vote(&answer.vote);
+    out.vote(vote);
     out.0
 }
 
-pub(super) fn decode_snapshot_answer(
-    bytes: &[u8],
-) -> Result<Answer<SnapshotResponse<MemberId>>, DecodeError> {
+pub(super) fn decode_snapshot_answer(bytes: &[u8]) -> Result<Answer<Vote>, DecodeError> {
     let (mut input, clock) = answer_reader(KIND_SNAPSHOT_ANSWER, "14", bytes)?;
     let vote = input.vote()?;
     input.end()?;
-    Ok(Answer { clock, answer: SnapshotResponse { vote } })
+    Ok(Answer { clock, answer: vote })
 }
 
 fn answer_writer(kind: u8, clock: i64) -> Writer {
@@ -246,7 +259,6 @@ const REQUEST: &str = "a request of another manager";
 const ANSWER: &str = "a response of another manager";
 
 const SUCCESS: u8 = 1;
-const PARTIAL: u8 = 2;
 const CONFLICT: u8 = 3;
 const HIGHER_VOTE: u8 = 4;
 

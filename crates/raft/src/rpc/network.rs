@@ -7,21 +7,20 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::error::{
-    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
-};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot};
-use parking_lot::Mutex;
+use openraft::{OptionalSend, RaftNetworkFactory};
+use tokio::time::Instant;
 
-use super::append_entries::{AppendFuture, PendingAppend, Window, response_for};
-use super::election_workaround::ElectionTracker;
-use super::message::{self, Answer, Head};
+use super::contacts::Contacts;
+use super::message::{self, Answer, Appended, Ballot, Candidacy, Head};
 use super::pre_vote::PRE_VOTE_TERM;
-use super::reversion::{KnownEntries, last_of};
+use super::reversion::KnownEntries;
+use super::window::Window;
 use crate::binary_format::DecodeError;
 use crate::clocks::Clocks;
 use crate::error::{CallError, CallFailure};
@@ -30,7 +29,7 @@ use crate::peers::{PeerError, Peers};
 use crate::persistence::log_retention::LogRetention;
 use crate::snapshot::SnapshotData;
 use crate::state_machine::Machine;
-use crate::types::{LogId, Member, MemberId, Types, Vote};
+use crate::types::{LogId, Member, MemberId, Snapshot, Types, Vote};
 
 /// The factory that creates a client for each member.
 #[derive(Clone)]
@@ -38,7 +37,7 @@ pub(crate) struct NetworkFactory {
     peers: Arc<dyn Peers>,
     clocks: Clocks,
     retention: LogRetention,
-    elections: ElectionTracker,
+    contacts: Contacts,
     known_entries: KnownEntries,
 }
 
@@ -47,10 +46,10 @@ impl NetworkFactory {
         peers: Arc<dyn Peers>,
         clocks: Clocks,
         retention: LogRetention,
-        elections: ElectionTracker,
+        contacts: Contacts,
         known_entries: KnownEntries,
     ) -> NetworkFactory {
-        NetworkFactory { peers, clocks, retention, elections, known_entries }
+        NetworkFactory { peers, clocks, retention, contacts, known_entries }
     }
 
     /// Sends a pre-vote request to `target`; `last` is our last log id. Changes neither the term nor the
@@ -61,13 +60,13 @@ impl NetworkFactory {
         last: Option<LogId>,
         target: MemberId,
         member: &Member,
-    ) -> Result<VoteResponse<MemberId>, CallError> {
-        let request = VoteRequest { vote: Vote::new(PRE_VOTE_TERM, own), last_log_id: last };
+    ) -> Result<Ballot, CallError> {
+        let request = Candidacy { vote: Vote::new(PRE_VOTE_TERM, own), last_log_id: last };
         let answer = self.remote(target, member).vote(&request).await?;
         // A version without pre-vote always refuses and returns its own vote, so only its last log id counts.
         let is_older = answer.vote != request.vote;
         let vote_granted = (answer.vote_granted || is_older) && answer.last_log_id <= last;
-        Ok(VoteResponse { vote_granted, ..answer })
+        Ok(Ballot { vote_granted, ..answer })
     }
 
     /// Asks `target` to start an election. Returns whether it does.
@@ -83,7 +82,7 @@ impl NetworkFactory {
             peers: self.peers.clone(),
             clocks: self.clocks.clone(),
             retention: self.retention.clone(),
-            elections: self.elections.clone(),
+            contacts: self.contacts.clone(),
             known_entries: self.known_entries.clone(),
         }
     }
@@ -93,17 +92,14 @@ impl<M: Machine> RaftNetworkFactory<Types<M>> for NetworkFactory {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: MemberId, member: &Member) -> PeerClient {
-        let remote = self.remote(target, member);
-        PeerClient { remote: Arc::new(remote), window: Window::default(), pending: Mutex::default() }
+        PeerClient { remote: self.remote(target, member), window: Window::default() }
     }
 }
 
 /// The client for one member.
 pub(crate) struct PeerClient {
-    remote: Arc<Remote>,
+    remote: Remote,
     window: Window,
-    /// The pending append. The mutex is never locked: openraft requires a type that is `Sync`.
-    pending: Mutex<Option<PendingAppend>>,
 }
 
 /// The other member, and its known state.
@@ -113,28 +109,11 @@ struct Remote {
     peers: Arc<dyn Peers>,
     clocks: Clocks,
     retention: LogRetention,
-    elections: ElectionTracker,
+    contacts: Contacts,
     known_entries: KnownEntries,
 }
 
 impl Remote {
-    /// Records which entries the member has, and reports a member that has lost entries.
-    fn record_response(
-        &self,
-        before: Option<LogId>,
-        last: Option<LogId>,
-        answer: &AppendEntriesResponse<MemberId>,
-    ) {
-        match answer {
-            AppendEntriesResponse::Success => self.known_entries.record(self.target, last),
-            AppendEntriesResponse::PartialSuccess(part) => self.known_entries.record(self.target, *part),
-            AppendEntriesResponse::Conflict => {
-                self.report_reversion(self.known_entries.missing(self.target, before));
-            }
-            AppendEntriesResponse::HigherVote(_) => {}
-        }
-    }
-
     /// Logs a warning if the member `had` an entry that it lacks now.
     fn report_reversion(&self, had: Option<LogId>) {
         let Some(had) = had else { return };
@@ -158,7 +137,7 @@ impl Remote {
             Ok(bytes) => match decode(&bytes) {
                 Ok(Answer { clock, answer }) => {
                     self.clocks.record(self.target, clock);
-                    self.elections.saw_member(self.target);
+                    self.contacts.saw_member(self.target);
                     return Ok(answer);
                 }
                 Err(error) => CallFailure::Answer(error),
@@ -169,40 +148,11 @@ impl Remote {
     }
 
     /// Sends a vote request, and reports a member that has lost entries.
-    async fn vote(&self, request: &VoteRequest<MemberId>) -> Result<VoteResponse<MemberId>, CallError> {
+    async fn vote(&self, request: &Candidacy) -> Result<Ballot, CallError> {
         let bytes = message::encode_vote_request(self.target, request);
         let answer = self.call(bytes, message::decode_vote_answer).await?;
         self.report_reversion(self.known_entries.log_end(self.target, answer.last_log_id));
         Ok(answer)
-    }
-
-    /// Sends an append. The future does not depend on the caller.
-    fn append(self: &Arc<Self>, message: Vec<u8>) -> AppendFuture {
-        let remote = self.clone();
-        Box::pin(async move { remote.call(message, message::decode_append_answer).await })
-    }
-
-    /// Sends as many of a request's entries as fit into `window`.
-    fn start_append<M: Machine>(
-        self: &Arc<Self>,
-        request: &AppendEntriesRequest<Types<M>>,
-        window: &Window,
-    ) -> PendingAppend {
-        let (message, count) = message::encode_append(self.target, request, window.bytes());
-        let last = count.checked_sub(1).and_then(|last| request.entries.get(last));
-        let last = last.map(|entry| entry.log_id).or(request.prev_log_id);
-        PendingAppend::new(request.vote, request.prev_log_id, last, message.len(), self.append(message))
-    }
-
-    /// Sends the same request without entries.
-    fn heartbeat<M: Machine>(self: &Arc<Self>, request: &AppendEntriesRequest<Types<M>>) -> AppendFuture {
-        let heartbeat = AppendEntriesRequest::<Types<M>> {
-            vote: request.vote,
-            prev_log_id: request.prev_log_id,
-            entries: Vec::new(),
-            leader_commit: request.leader_commit,
-        };
-        self.append(message::encode_append(self.target, &heartbeat, 0).0)
     }
 
     fn call_error(&self, cause: CallFailure) -> CallError {
@@ -215,61 +165,57 @@ impl Remote {
     }
 }
 
-impl<M: Machine> RaftNetwork<Types<M>> for PeerClient {
+impl<M: Machine> RaftNetworkV2<Types<M>> for PeerClient {
+    type SnapshotData = SnapshotData;
+
+    /// Sends as many of the entries as fit into the window. openraft asks again for the others.
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types<M>>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<MemberId>, RPCError<MemberId, Member, RaftError<MemberId>>> {
-        let PeerClient { remote, window, pending } = self;
-        let pending = pending.get_mut();
-        if request.entries.is_empty() {
-            // A pending append stays pending: its response goes to the call that retries its entries.
-            let answered = remote.heartbeat(&request).await;
-            let answer = answered.map_err(|error| Unreachable::new(&error))?;
-            remote.record_response(request.prev_log_id, request.prev_log_id, &answer);
-            return Ok(answer);
-        }
-        let append = match pending.take().filter(|pending| pending.covers(&request)) {
-            Some(mut append) => {
-                append.send_heartbeat(|| remote.heartbeat(&request));
-                append
+    ) -> Result<AppendResult<Types<M>>, RPCError<Types<M>>> {
+        let PeerClient { remote, window } = self;
+        let (message, count) = message::encode_append(remote.target, &request, window.bytes());
+        let last = request.entries[..count].last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let (bytes, began) = (message.len(), Instant::now());
+        let answered = remote.call(message, message::decode_append_answer).await;
+        window.record(bytes, began.elapsed());
+        Ok(match answered.map_err(|error| Unreachable::new(&error))? {
+            Appended::Success => {
+                remote.known_entries.record(remote.target, last);
+                Ok(last)
             }
-            None => remote.start_append(&request, window),
-        };
-        // openraft may cancel this call here and repeat it.
-        let append = pending.insert(append);
-        let answered = append.answer().await;
-        window.update(append);
-        let before = append.before;
-        let last = append.last;
-        *pending = None;
-        let answer = answered.map_err(|error| Unreachable::new(&error))?;
-        remote.record_response(before, last, &answer);
-        Ok(response_for(answer, last, last_of(&request)))
+            Appended::Conflict => {
+                let log_id = request
+                    .prev_log_id
+                    .ok_or_else(|| Unreachable::from_string("a conflict before the log's start"))?;
+                remote.report_reversion(remote.known_entries.missing(remote.target, Some(log_id)));
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+            Appended::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<MemberId>,
+        VoteRequest { vote, last_log_id, .. }: VoteRequest<Types<M>>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<MemberId>, RPCError<MemberId, Member, RaftError<MemberId>>> {
-        let answered = self.remote.vote(&request).await;
-        if let Ok(answer) = &answered {
-            self.remote.elections.compare_logs(request.last_log_id.as_ref(), answer.last_log_id.as_ref());
-        }
-        answered.map_err(|error| Unreachable::new(&error).into())
+    ) -> Result<VoteResponse<Types<M>>, RPCError<Types<M>>> {
+        let answered = self.remote.vote(&Candidacy { vote, last_log_id }).await;
+        let Ballot { vote, vote_granted, last_log_id } =
+            answered.map_err(|error| Unreachable::new(&error))?;
+        Ok(VoteResponse { vote, vote_granted, last_log_id })
     }
 
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<Types<M>>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<MemberId>, StreamingError<Types<M>, Fatal<MemberId>>> {
+    ) -> Result<SnapshotResponse<Types<M>>, StreamingError<Types<M>>> {
         let head = message::encode_head(self.remote.target, &Head { vote, meta: snapshot.meta });
-        let SnapshotData::Live(outgoing) = *snapshot.snapshot else {
+        let SnapshotData::Live(outgoing) = snapshot.snapshot else {
             let error = self.remote.call_error(CallFailure::NotLive);
             return Err(NetworkError::new(&error).into());
         };
@@ -285,9 +231,9 @@ impl<M: Machine> RaftNetwork<Types<M>> for PeerClient {
             Ok(Ok(bytes)) => match message::decode_snapshot_answer(&bytes) {
                 Ok(Answer { clock, answer }) => {
                     self.remote.clocks.record(self.remote.target, clock);
-                    self.remote.elections.saw_member(self.remote.target);
+                    self.remote.contacts.saw_member(self.remote.target);
                     held.delivered();
-                    return Ok(answer);
+                    return Ok(SnapshotResponse::new(answer));
                 }
                 Err(error) => CallFailure::Answer(error),
             },
@@ -297,8 +243,8 @@ impl<M: Machine> RaftNetwork<Types<M>> for PeerClient {
         Err(Unreachable::new(&self.remote.call_error(cause)).into())
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(limits::BACKOFF))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(limits::BACKOFF)))
     }
 }
 

@@ -1,7 +1,8 @@
-//! Lets a member become a candidate only if it can win: Raft's pre-vote (Ongaro 2014, §9.6), which openraft 0.9 lacks.
+//! Lets a member become a candidate only if it can win: Raft's pre-vote (Ongaro 2014, §9.6).
 //!
 //! Every election raises the candidate's term, and a higher term deposes the leader. So without this, members that are
 //! cut off or lack entries depose each leader that the others elect. The elections themselves are unchanged.
+//! openraft's own pre-vote knows no probation, and Certus 0.1.0 does not answer it.
 
 use std::collections::BTreeSet;
 use std::sync::Weak;
@@ -10,6 +11,7 @@ use std::sync::atomic::Ordering;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::ServerState;
+use openraft::rt::WatchReceiver;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::network::NetworkFactory;
@@ -60,11 +62,11 @@ pub(crate) async fn run<M: Machine>(replica: Weak<Inner<M>>, network: NetworkFac
 /// Returns when this member stands if its leader stays silent. The followers take turns, by their numbers.
 fn turn_of<M: Machine>(inner: &Inner<M>) -> Option<Instant> {
     let metrics = inner.raft.metrics();
-    let now = metrics.borrow();
+    let now = metrics.borrow_watched();
     let earlier =
         now.membership_config.voter_ids().filter(|id| *id < now.id && Some(*id) != now.current_leader);
     Some(
-        inner.elections.lease_end()?
+        inner.contacts.lease_end()?
             + ELECTION_MARGIN
             + ELECTION_STAGGER * u32::try_from(earlier.count()).ok()?,
     )
@@ -86,10 +88,12 @@ impl Round {
     fn if_due<M: Machine>(inner: &Inner<M>) -> Option<Round> {
         let (vote, membership) = {
             let metrics = inner.raft.metrics();
-            let now = metrics.borrow();
+            let now = metrics.borrow_watched();
             let membership = now.membership_config.membership();
-            let votes = membership.voter_ids().any(|id| id == inner.member);
-            let has_leader = now.state == ServerState::Leader || inner.elections.has_lease();
+            // Until its removal is committed, a former voter may have the only log that can win.
+            let mut voters = membership.voter_ids().chain(now.committed_membership_config.voter_ids());
+            let votes = voters.any(|id| id == inner.member);
+            let has_leader = now.state == ServerState::Leader || inner.contacts.has_lease();
             (votes && !has_leader && now.running_state.is_ok()).then(|| (now.vote, membership.clone()))?
         };
         // A log that cannot be read stops the replica at its next use.

@@ -3,11 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use openraft::raft::AppendEntriesRequest;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::state_machine::Machine;
-use crate::types::{LogId, MemberId, Types};
+use crate::types::{LogId, MemberId};
 
 /// The newest entry that each of the other members is known to have had. Clones share their state.
 #[derive(Clone, Debug, Default)]
@@ -54,19 +52,13 @@ impl KnownEntries {
     }
 }
 
-/// Returns the last entry that a member has after accepting `request`.
-pub(super) fn last_of<M: Machine>(request: &AppendEntriesRequest<Types<M>>) -> Option<LogId> {
-    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
-}
-
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
+    use crate::types::log_id;
 
     fn entry(term: u64, index: u64) -> Option<LogId> {
-        Some(LogId::new(CommittedLeaderId::new(term, 1), index))
+        Some(log_id(term, 1, index))
     }
 
     #[test]

@@ -1,33 +1,24 @@
-//! Leadership transfer (Ongaro 2014, §3.10), which openraft 0.9 lacks: the leader asks followers to stand at once.
+//! Leadership transfer (Ongaro 2014, §3.10): the leader asks followers to stand at once.
 //!
 //! The election is an ordinary one, so the request cannot affect safety. A follower refuses its vote while the leader's
 //! lease lasts, but a candidate votes for one with a higher number. So followers are asked in the order of their
 //! numbers, until they are a majority with the leader. No further one is asked: it would depose the winner. A follower
 //! of an earlier version refuses the request.
 
-use openraft::{RaftMetrics, ServerState};
+use openraft::ServerState;
+use openraft::rt::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::Replica;
-use crate::limits::{ELECTION_MARGIN, ELECTION_MAX, TRANSFER, TRANSFER_CATCH_UP, TRANSFER_STEP};
+use crate::limits::{ELECTION_MAX, TRANSFER, TRANSFER_CATCH_UP, TRANSFER_STEP};
 use crate::state_machine::Machine;
-use crate::types::{Member, MemberId, Vote};
+use crate::types::{Member, MemberId, Metrics, Vote};
 
 impl<M: Machine> Replica<M> {
     /// Lets another voter take over, if this one leads. Returns true if another one leads now. Meanwhile proposals
     /// wait, and then fail with the new leader's number.
     pub async fn transfer_leadership(&self) -> bool {
-        if !self.leads() || self.is_alone() {
-            return false;
-        }
-        // A leader that was just elected would refuse its own vote, as a follower does during the lease. It serves on
-        // until then.
-        if let Ok(Some(elected_at)) =
-            self.inner.raft.with_raft_state(|state| state.vote_last_modified()).await
-        {
-            sleep((ELECTION_MAX + ELECTION_MARGIN).saturating_sub(elected_at.elapsed())).await;
-        }
-        self.leads() && timeout(TRANSFER, self.transfer()).await.unwrap_or(false)
+        self.leads() && !self.is_alone() && timeout(TRANSFER, self.transfer()).await.unwrap_or(false)
     }
 
     /// Transfers the leadership if the others can commit while this member is stopped. They get a moment for that: in a
@@ -58,10 +49,11 @@ impl<M: Machine> Replica<M> {
         let _no_change = inner.changing.lock().await;
         let _no_entry = inner.proposing.lock().await;
         let mut metrics = inner.raft.metrics();
-        let voters = metrics.borrow().membership_config.voter_ids().count();
-        let _ = timeout(TRANSFER_CATCH_UP, metrics.wait_for(|now| successors(now).len() + 1 == voters)).await;
+        let voters = metrics.borrow_watched().membership_config.voter_ids().count();
+        let _ =
+            timeout(TRANSFER_CATCH_UP, metrics.wait_until(|now| successors(now).len() + 1 == voters)).await;
         let (vote, mut successors) = {
-            let now = metrics.borrow();
+            let now = metrics.borrow_watched();
             (now.vote, successors(&now))
         };
         let silences = self.silences();
@@ -78,14 +70,13 @@ impl<M: Machine> Replica<M> {
                 Err(_) => unanswered += 1,
             }
             // A slow follower stands too, if this leader has voted for it meanwhile.
-            let has_voted = metrics.borrow().vote != vote;
+            let has_voted = metrics.borrow_watched().vote != vote;
             if is_majority(votes + usize::from(has_voted && unanswered > 0)) {
                 break;
             }
         }
-        let has_other =
-            |now: &RaftMetrics<MemberId, Member>| now.current_leader.is_some_and(|id| id != now.id);
-        is_majority(votes + unanswered) && metrics.wait_for(has_other).await.is_ok()
+        let has_other = |now: &Metrics<M>| now.current_leader.is_some_and(|id| id != now.id);
+        is_majority(votes + unanswered) && metrics.wait_until(has_other).await.is_ok()
     }
 
     /// Starts an election, if `leader` is still this member's leader. Returns whether it did.
@@ -97,12 +88,12 @@ impl<M: Machine> Replica<M> {
         follows.await.unwrap_or(false)
             && !self.inner.probation.is_active()
             && self.clock_error().is_none()
-            && self.inner.raft.trigger().elect().await.is_ok()
+            && self.inner.raft.trigger().elect(false).await.is_ok()
     }
 }
 
 /// Returns the other voters that have the whole log, by number.
-fn successors(now: &RaftMetrics<MemberId, Member>) -> Vec<(MemberId, Member)> {
+fn successors<M: Machine>(now: &Metrics<M>) -> Vec<(MemberId, Member)> {
     let membership = now.membership_config.membership();
     let complete = membership
         .voter_ids()

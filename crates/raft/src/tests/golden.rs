@@ -6,27 +6,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use certus_ca::store::{Store as _, Table};
-use openraft::{CommittedLeaderId, Entry, EntryPayload};
+use openraft::EntryPayload;
 use redb::backends::InMemoryBackend;
 
-use super::super::types::{Batch, LogId, Member, Membership, StoredMembership, Types, Vote};
+use super::super::types::{Batch, Entry, LogId, Member, Membership, Payload, StoredMembership, Vote, log_id};
 use super::super::{Outgoing, SnapshotVerifier, codec};
-use super::Ledger;
 use crate::storage::{Durability, MetaRow, Storage, StorageError};
 
 const GOLDEN: &str = include_str!("../../tests/golden/replica.hex");
 
 fn id() -> LogId {
-    LogId::new(CommittedLeaderId::new(3, 1), 258)
+    log_id(3, 1, 258)
 }
 
 fn membership() -> Membership {
     let member = |address: &str| Member { address: address.to_owned() };
     let nodes = BTreeMap::from([(1, member("m1:7443")), (2, member("m2:7443")), (3, member(""))]);
-    Membership::new(vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2])], nodes)
+    Membership::new(vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2])], nodes).unwrap()
 }
 
-fn entry(payload: EntryPayload<Types<Ledger>>) -> Vec<u8> {
+fn entry(payload: Payload) -> Vec<u8> {
     codec::encode_entry(&Entry { log_id: id(), payload })
 }
 
@@ -84,7 +83,7 @@ fn every_example_can_be_decoded() {
             "membership" => {
                 assert_eq!(codec::decode_stored_membership(&bytes).unwrap().membership(), &membership());
             }
-            "entry" => assert_eq!(codec::decode_entry::<Ledger>(&bytes).unwrap().log_id, id()),
+            "entry" => assert_eq!(codec::decode_entry(&bytes).unwrap().log_id, id()),
             "snapshot" => ended = verifier.take(&bytes).unwrap(),
             other => panic!("no decoder for {other}"),
         }

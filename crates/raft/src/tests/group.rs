@@ -495,7 +495,7 @@ async fn a_leader_whose_clock_is_off_is_replaced() {
 #[tokio::test]
 async fn messages_for_another_member_are_refused() {
     let group = Group::of_three().await;
-    let vote = openraft::raft::VoteRequest { vote: openraft::Vote::new(99, 2), last_log_id: None };
+    let vote = message::Candidacy { vote: openraft::Vote::new(99, 2), last_log_id: None };
     let error = group.replica(1).answer(&message::encode_vote_request(3, &vote)).await.unwrap_err();
     assert_eq!(error.to_string(), "the message is for manager 3, this is manager 1");
 }

@@ -140,7 +140,7 @@ pub(crate) async fn open_only_voter(
 ) -> Result<(ReplicatedState, SpiffeId, NodeDir), Diagnostic> {
     let stopped = StoppedManager::open(data_dir).map_err(|error| error.explain())?;
     let read = || {
-        let is_alone = group::<CaMachine>(&stopped.storage)?.voters.into_iter().eq([stopped.member]);
+        let is_alone = group(&stopped.storage)?.voters.into_iter().eq([stopped.member]);
         let manager = stopped.identity(&stopped.replay()?.whole).map_err(RecoverError::Store)?;
         Ok((is_alone, manager.ok_or_else(|| RecoverError::NoData { path: stopped.path.clone() })?))
     };
@@ -208,7 +208,7 @@ impl StoppedManager {
     }
 
     fn preview(&self, now: UnixTime) -> Result<RecoveryPreview, RecoverError> {
-        let group = group::<CaMachine>(&self.storage)?;
+        let group = group(&self.storage)?;
         let is_alone = group.voters.len() == 1 && group.voters.contains(&self.member);
         let log = self.replay()?;
         let read = |view: &dyn View| {

@@ -18,15 +18,15 @@ fn storage() -> Storage {
 }
 
 fn id(term: u64, leader: MemberId, index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(term, leader), index)
+    log_id(term, leader, index)
 }
 
 fn three() -> Membership {
     let member = |id: u64| (id, Member { address: format!("m{id}:7443") });
-    Membership::new(vec![BTreeSet::from([1, 2, 3])], BTreeMap::from([1, 2, 3].map(member)))
+    Membership::from(BTreeMap::from([1, 2, 3].map(member)))
 }
 
-fn batch(index: u64, names: &[&str]) -> Entry<Types<Ledger>> {
+fn batch(index: u64, names: &[&str]) -> Entry {
     let commands = names.iter().map(|name| name.as_bytes().to_vec()).collect();
     let payload = EntryPayload::Normal(Batch { at: 100, commands });
     Entry { log_id: id(TERM, 2, index), payload }
@@ -36,8 +36,7 @@ fn batch(index: u64, names: &[&str]) -> Entry<Types<Ledger>> {
 /// those up to 1; 3 was committed as far as this member knows, 4 possibly.
 fn left_of_three() -> Storage {
     let storage = storage();
-    let membership =
-        Entry::<Types<Ledger>> { log_id: id(TERM, 2, 0), payload: EntryPayload::Membership(three()) };
+    let membership = Entry { log_id: id(TERM, 2, 0), payload: EntryPayload::Membership(three()) };
     let entries =
         [membership, batch(1, &["one"]), batch(2, &["two"]), batch(3, &["three"]), batch(4, &["four"])];
     let rows = entries.iter().map(|entry| (entry.log_id.index, codec::encode_entry(entry)));
@@ -68,7 +67,7 @@ fn has(replica: &Replica<Ledger>, name: &str) -> bool {
 #[tokio::test]
 async fn the_last_of_three_voters_leads_alone_and_keeps_every_entry() {
     let storage = left_of_three();
-    let before = group::<Ledger>(&storage).unwrap();
+    let before = group(&storage).unwrap();
     assert_eq!((before.voters.len(), before.applied, before.last), (3, Some(1), Some(4)));
     assert_eq!(before.members[&3], "m3:7443");
 
@@ -121,10 +120,11 @@ async fn an_uncommitted_joint_membership_is_replaced_too() {
     let joint = Membership::new(
         vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3])],
         three().nodes().map(|(id, member)| (*id, member.clone())).collect::<BTreeMap<_, _>>(),
-    );
-    let entry = Entry::<Types<Ledger>> { log_id: id(TERM, 2, 5), payload: EntryPayload::Membership(joint) };
+    )
+    .unwrap();
+    let entry = Entry { log_id: id(TERM, 2, 5), payload: EntryPayload::Membership(joint) };
     storage.append([(5, codec::encode_entry(&entry))], None).unwrap();
-    assert_eq!(group::<Ledger>(&storage).unwrap().voters.len(), 3);
+    assert_eq!(group(&storage).unwrap().voters.len(), 3);
     make_single_voter::<Ledger>(&storage, 1, 150, &["generation".to_owned()]).unwrap();
     let replica = open(storage).await;
     assert!(replica.status().leading && has(&replica, "generation"));

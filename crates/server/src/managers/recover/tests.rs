@@ -50,7 +50,7 @@ async fn i5_the_last_of_three_managers_continues_the_cluster_with_its_state() {
     let data_dir = initialized(dir.path()).await;
     let token = token(&data_dir).await;
     let store = ManagerDir::of(&data_dir).store();
-    make_three::<crate::CaMachine>(&Storage::in_directory(&store).unwrap()).unwrap();
+    make_three(&Storage::in_directory(&store).unwrap()).unwrap();
 
     let preview = preview(&data_dir).unwrap();
     assert_eq!((preview.manager.to_string().as_str(), preview.voters), ("spiffe://prod/manager/m1", 3));

@@ -29,7 +29,7 @@ async fn the_root_data_key_is_kept_until_the_root_is_known_to_be_offline_still()
     let manager_dir = ManagerDir::of(&data_dir);
     let (cluster_key, fresh) = (manager_dir.cluster_key().unwrap(), SealingKey::generate().unwrap());
     manager_dir.write_root_data_key(&options.cluster, &cluster_key, &root, &fresh).unwrap();
-    make_three::<crate::CaMachine>(&Storage::open_existing(&manager_dir.store()).unwrap()).unwrap();
+    make_three(&Storage::open_existing(&manager_dir.store()).unwrap()).unwrap();
 
     let manager = start().await;
     let data_key = &manager.context().root_data_key;
