@@ -256,6 +256,10 @@ async fn watch_once(
     dependents.connected();
     let mut traffic = traffic.clone();
     traffic.mark_changed();
+    // A report fails once the stream has ended. The updates then say why, which may be a refusal of this node.
+    let send = async |report| {
+        let _ = reports.send(report).await;
+    };
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -271,28 +275,22 @@ async fn watch_once(
                     continue;
                 }
                 let holders = expiring.into_iter().map(cert_id_to_wire).collect();
-                if reports.send(v1::WatchReport { holders, gaps, ..report(reported.epoch, 0) }).await.is_err() {
-                    return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
-                }
+                send(v1::WatchReport { holders, gaps, ..report(reported.epoch, 0) }).await;
             }
             Ok(()) = dependent_changes.changed() => {
                 let dependents = Some(dependents.report());
-                if reports.send(v1::WatchReport { dependents, ..report(reported.epoch, 0) }).await.is_err() {
-                    return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
-                }
+                send(v1::WatchReport { dependents, ..report(reported.epoch, 0) }).await;
             }
             Ok(()) = listed_changes.changed() => {
                 let kept = changed(&mut reported_kept, kept_now()).as_ref().map(kept_to_wire);
-                if kept.is_some() && reports.send(v1::WatchReport { kept, ..report(reported.epoch, 0) }).await.is_err() {
-                    return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
+                if kept.is_some() {
+                    send(v1::WatchReport { kept, ..report(reported.epoch, 0) }).await;
                 }
             }
             Ok(()) = traffic.changed() => {
                 let traffic = traffic.borrow_and_update().clone();
-                if traffic.is_some()
-                    && reports.send(v1::WatchReport { traffic, ..report(reported.epoch, 0) }).await.is_err()
-                {
-                    return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
+                if traffic.is_some() {
+                    send(v1::WatchReport { traffic, ..report(reported.epoch, 0) }).await;
                 }
             }
             update = stream.next_within(duration(defaults::SILENCE_MAX)) => {
@@ -353,9 +351,7 @@ async fn watch_once(
                     let cut = u32::try_from(now.cut - reported.cut).unwrap_or(u32::MAX);
                     let kept = changed(&mut reported_kept, kept_now()).as_ref().map(kept_to_wire);
                     let gaps = changed(&mut reported_gaps, gaps::report(credentials, state));
-                    if reports.send(v1::WatchReport { kept, gaps, ..report(now.epoch, cut) }).await.is_err() {
-                        return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
-                    }
+                    send(v1::WatchReport { kept, gaps, ..report(now.epoch, cut) }).await;
                 }
                 if now.rejected != reported.rejected {
                     // Back off: the next attempt may get the same roots.
