@@ -278,11 +278,33 @@ impl World {
         for name in waited_for {
             match self.is_present(&name) {
                 true => self.renew(&name)?,
-                false => self.revoke_on_record(&name, Reason::CessationOfOperation)?,
+                false => {
+                    self.revoke_on_record(&name, Reason::CessationOfOperation)?;
+                    self.revoke_earlier_certs(&name)?;
+                }
             }
         }
         self.settle()?;
         ensure!(self.model.record.former.is_none(), "the rotation does not finish");
+        let rotation = certus_ca::root_rotation(&self.store).unwrap().unwrap();
+        ensure!(rotation.replaced.is_none(), "the rotation finishes only in the model");
+        Ok(())
+    }
+
+    /// Revokes the other certificates of an absent holder that the rotation waits for.
+    fn revoke_earlier_certs(&mut self, name: &str) -> Checked {
+        for holder in certus_ca::finish_waits_for(&self.store, &self.usage(), self.now()).unwrap() {
+            if own_name(&holder.name()) == name
+                && let certus_ca::Holder::Service(record) = holder
+            {
+                let cert = self.certs.iter().position(|cert| cert.id == record.cert).unwrap();
+                let (target, reason) = (Target::Cert(record.cert), Reason::Superseded);
+                self.commit(
+                    vec![Command::Revoke { target, reason, by: admin() }],
+                    fact(|model| model.revoke_cert(cert)),
+                )?;
+            }
+        }
         Ok(())
     }
 

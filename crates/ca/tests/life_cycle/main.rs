@@ -132,6 +132,7 @@ fn rare_sequences_end_as_the_matrix_says() {
         ),
         (Interrupted, &[SignRoot, Month, Finish, Recover, Restore, CompromiseManager]),
         (ManagerOff, &[Rotate, Restore, Restore]),
+        (ManagerOff, &[Restore, LowerOperator, Rotate, Rotate]),
         (Plain, &[AwaitSignature, Restore, Restore, RootOffline]),
         (Plain, &[LowerOperator, RemoveManager, Restore]),
         (Plain, &[Revoke, Restore, CompromiseOperator]),
