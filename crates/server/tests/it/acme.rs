@@ -3,7 +3,7 @@
 
 mod client;
 mod cluster_changes;
-mod status;
+pub(crate) mod status;
 mod verifier;
 
 use axum::http::Request;

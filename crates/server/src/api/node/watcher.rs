@@ -4,7 +4,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use certus_ca::Deltas;
+use certus_ca::{Deltas, Successor};
 use certus_pki::defaults::{HEARTBEAT, PROGRAMS_MAX};
 use certus_pki::{
     CertId, Change, Diagnostic, Epoch, Explain, Features, KeptTrust, Peer, SpiffeId, error_code,
@@ -280,11 +280,17 @@ impl Watcher<'_> {
         let requested: Vec<CertId> =
             requested.filter_map(|cert| certus_wire::cert_id(Some(cert)).ok()).collect();
         let mut holders = self.context.issuance.holders(&requested).map_err(WatchError::StateError)?;
-        // A holder may appear not to have renewed because this manager lags.
+        // A holder may appear not to have renewed because this manager lags, or was restored. Without an answer, the node waits.
         let now = self.context.state.now();
         if holders.iter().any(|(_, holder)| !is_live(holder, now)) {
             if self.catch_up_with_leader().await {
                 holders = self.context.issuance.holders(&requested).map_err(WatchError::StateError)?;
+                let restore = self.context.state.read(|view| certus_ca::journal::last_restore(view));
+                if restore.map_err(WatchError::StateError)?.is_some_and(|restore| restore.is_pending) {
+                    holders.retain(|(_, holder)| {
+                        is_live(holder, now) || matches!(holder, Successor::Revoked { .. })
+                    });
+                }
             } else {
                 holders.retain(|(_, holder)| is_live(holder, now));
             }

@@ -24,7 +24,7 @@ pub(super) async fn chain_from(cluster: &Cluster, manager: &Manager, name: &str)
     obtain(&account_at(cluster, manager).await, &format!("{name}.apps.internal")).await.unwrap().chain
 }
 
-pub(super) async fn revoke(cluster: &Cluster, cert: &Certificate, reason: Reason) -> v1::RevokeReply {
+pub(crate) async fn revoke(cluster: &Cluster, cert: &Certificate, reason: Reason) -> v1::RevokeReply {
     let request = v1::RevokeRequest { name: cert.serial.to_string(), reason: reason.number().into() };
     takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.revoke(request).await).await.unwrap()

@@ -185,3 +185,30 @@ async fn a_worker_without_the_baseline_is_refused_by_name_until_it_is_upgraded()
     };
     assert_eq!((&answer.chain[0], answer.revoked_at), (&leaf_of(&idle.publisher.credentials()).der, None));
 }
+
+/// An answer that the peer has no valid certificate would cut its connections, although it may have renewed since the backup.
+#[tokio::test(flavor = "multi_thread")]
+async fn before_a_restore_is_approved_nodes_hear_only_of_valid_and_revoked_peers() {
+    let mut cluster = Cluster::start().await;
+    let (idle, revoked) = (Idle::join(&cluster, "idle").await, Idle::join(&cluster, "revoked").await);
+    let reason = Reason::Superseded;
+    crate::acme::status::revoke(&cluster, &leaf_of(&revoked.publisher.credentials()), reason).await;
+    let file = crate::backup::backed_up(&cluster, "prod.backup").await;
+    let later = Idle::join(&cluster, "later").await;
+    cluster.stop_manager().await;
+    let (_, manager) = crate::backup::restored(&cluster, &file, "restored").await;
+
+    let (reports, mut updates) = idle.watch(&cluster, Features::own_names()).await.unwrap();
+    let [valid, revoked, lost] = [idle.cert, revoked.cert, later.cert].map(cert_id_to_wire);
+    let holders = vec![valid.clone(), revoked.clone(), lost];
+    reports.send(v1::WatchReport { holders, ..Default::default() }).await.unwrap();
+    let answers = loop {
+        if let Kind::Holders(answer) = next_change(&mut updates).await {
+            break Vec::from_iter(
+                answer.holders.into_iter().map(|one| (one.cert.unwrap(), one.revoked_at.is_some())),
+            );
+        }
+    };
+    assert_eq!(answers, [(valid, false), (revoked, true)]);
+    manager.shutdown().await.unwrap();
+}
