@@ -424,10 +424,15 @@ impl Comparison<'_> {
                 }
                 _ => continue,
             };
-            let name = issuer
-                .manager
-                .as_ref()
-                .map_or_else(|| issuer.key_hash.short(), |manager| manager.id.to_string());
+            let keeps_others =
+                after.iter().any(|other| other.manager == issuer.manager && other.state.is_trusted());
+            let name = match &issuer.manager {
+                Some(manager) if outcome == Outcome::Distrusted && issuer.is_shared && keeps_others => {
+                    format!("{} (for applications)", manager.id)
+                }
+                Some(manager) => manager.id.to_string(),
+                None => issuer.key_hash.short(),
+            };
             self.report.add(Subject::Issuer, outcome, name, issuer.added_at);
             match issuer.state {
                 IssuerState::Retiring { until } => self.report.extend_until(Subject::Issuer, outcome, until),

@@ -83,7 +83,7 @@ impl RevocationLists {
         if keys.of(&certificate).is_some() {
             let now = self.managers.state.agreed_time().unwrap_or_else(|| self.managers.state.now());
             let rank = |one: &Certificate| {
-                (keys.of(one).map(|(number, _)| number), one.not_before <= now, one.not_after)
+                (keys.of(one).map(|(number, _)| number), one.not_before <= now, one.not_before, one.not_after)
             };
             self.store.put_responder(ca.key_hash, certificate, rank);
         }

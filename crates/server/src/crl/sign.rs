@@ -116,8 +116,7 @@ impl RevocationLists {
             || certus_ca::list_is_due(ca, catalogue.cluster(), &last.long, now)
     }
 
-    /// Signs the long-lived and the short-lived CRL of a CA. An issuer also certifies the OCSP responder's
-    /// key until the long-lived CRL expires.
+    /// Signs the long-lived and the short-lived CRL of a CA. An issuer also certifies the OCSP responder's key.
     fn sign(
         &self,
         catalogue: &Catalogue,
@@ -133,8 +132,10 @@ impl RevocationLists {
                 certus_ca::plan_lists(ca, catalogue.cluster(), previous, ahead).long.next_update;
         }
         if !ca.is_root {
-            let der =
-                responder::certify(issuing, catalogue.responder_keys.current(), now, plans.long.next_update)?;
+            // Every manager has the responder's key. A long certificate is only for issuers whose signer may be lost.
+            let is_shared = ca.for_services && issuing.key.in_memory().is_some();
+            let until = if is_shared { plans.short.next_update } else { plans.long.next_update };
+            let der = responder::certify(issuing, catalogue.responder_keys.current(), now, until)?;
             self.accept_responder(catalogue, &der);
         }
         let sign = |plan: &CrlPlan| {

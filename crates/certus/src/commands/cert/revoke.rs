@@ -141,7 +141,9 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
     }
     note_lists(context, &report.lists_behind, &report.lists_final);
     let unfinished = enforcement.is_some_and(|enforcement| !enforcement.pending.is_empty());
-    Ok(if unfinished { Exit::Problems } else { Exit::Done })
+    // A node's peers enforce its revocation without a CRL.
+    let stays_valid = report.node.is_none() && !report.lists_final.is_empty();
+    Ok(if unfinished || stays_valid { Exit::Problems } else { Exit::Done })
 }
 
 /// Returns the certificates in the file that `object` names, if it does. A file in the working directory must not take

@@ -58,7 +58,9 @@ fn a_backup_is_restored_without_the_token_of_the_issuers() {
 
     // Nobody can list this revocation. Ending its issuer must leave the manager's new ones.
     world.line("approve --restored --yes").ok();
-    world.line("cert revoke before.example.org.crt").ok();
+    let said = world.line("cert revoke before.example.org.crt");
+    assert_eq!(said.code, 3, "no CRL can list it: {}", said.stderr);
+    assert!(said.stderr.contains("certus approve --restored --distrust m1"), "{}", said.stderr);
     world.line("approve --restored --distrust m1 --yes").ok();
     issues_to_all(&world, "last");
     assert!(!verifies(&world, "before.example.org.crt"));
@@ -162,7 +164,7 @@ fn a_restored_manager_serves_without_its_tokens_and_lists_when_they_are_back() {
     let manager = world.start("m2", "manager start");
     world.line("approve --restored --yes").ok();
     assert!(verifies(&world, "web.example.org.crt"));
-    world.line("cert revoke web.example.org.crt").ok();
+    assert_eq!(world.line("cert revoke web.example.org.crt").code, 3, "no CRL can list it yet");
     bring_back(&world);
     until("the revocation is listed", || !verifies(&world, "web.example.org.crt"), || manager.log());
 

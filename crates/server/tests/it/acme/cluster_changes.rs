@@ -41,10 +41,7 @@ async fn lists_and_ocsp_of_a_removed_manager_go_on_everywhere() {
     remove(&mut cluster, "m2", false).await;
     assert!(is_asked_to_renew(&account_at(&cluster, cluster.manager()).await, &valid).await);
     let reply = revoke(&cluster, &later_revoked[0], Reason::Superseded).await;
-    assert_eq!(
-        (reply.lists_behind, reply.lists_final),
-        (vec![], vec!["spiffe://prod/manager/m2".to_owned()])
-    );
+    assert_eq!((reply.lists_behind, reply.lists_final), (vec![], vec![]));
 
     cluster.stop_manager().await;
     cluster.start_manager().await;
@@ -53,6 +50,8 @@ async fn lists_and_ocsp_of_a_removed_manager_go_on_everywhere() {
         eventually("the lists accept it", async || judge.verify(manager, &valid.chain).await == "OK").await;
         eventually("OCSP accepts it", async || judge.ocsp(manager, &valid.chain) == "good").await;
         assert_eq!(judge.ocsp(manager, &later_revoked), "revoked");
+        eventually("it is listed", async || judge.verify(manager, &later_revoked).await.contains("revoked"))
+            .await;
     }
 
     // A restore removes the other managers too.
@@ -118,11 +117,17 @@ async fn a_compromise_lists_the_issuer_and_replaces_derived_keys() {
     let account = account_at(&cluster, cluster.manager()).await;
     let own = obtain(&account, "own.apps.internal").await.unwrap().chain;
     let judge = Judge::new(&cluster, "both");
-    let responder = |cluster: &Cluster| {
-        let file = cluster.data_dir("m1").join(format!("manager/lists/{}.ocsp", own[1].key_hash()));
-        Certificate::from_der(&std::fs::read(file).unwrap()).unwrap().key_hash()
+    let responder = async |cluster: &Cluster, issuer: &Certificate| {
+        let file = cluster.data_dir("m1").join(format!("manager/lists/{}.ocsp", issuer.key_hash()));
+        eventually("the responder is certified", async || file.exists()).await;
+        Certificate::from_der(&std::fs::read(file).unwrap()).unwrap()
     };
-    let before = responder(&cluster);
+    let before = responder(&cluster, &own[1]).await;
+    assert!(
+        before.not_after <= cluster.now().plus(certus_pki::Lifetime::from_days(3)),
+        "{}",
+        before.not_after
+    );
     remove(&mut cluster, "m3", true).await;
 
     let manager = cluster.manager();
@@ -132,8 +137,11 @@ async fn a_compromise_lists_the_issuer_and_replaces_derived_keys() {
         })
         .await;
     }
-    eventually("the responder has another key", async || responder(&cluster) != before).await;
-    assert_eq!([&own, &retiring].map(|chain| judge.ocsp(manager, chain)), ["good", "good"]);
+    let renewed = chain_from(&cluster, manager, "renewed").await;
+    assert_ne!(responder(&cluster, &renewed[1]).await.key_hash(), before.key_hash());
+    eventually("OCSP accepts the new certificate", async || judge.ocsp(manager, &renewed) == "good").await;
+    // The attacker has the shared keys of the other managers too.
+    assert!([&own, &retiring].iter().all(|chain| judge.ocsp(manager, chain).contains("unauthorized")));
     let refused = obtain(&account, "own.apps.internal").await.map(drop);
     assert!(format!("{refused:?}").contains("certus acme confirm"), "{refused:?}");
     assert_eq!(refusal(refused), "unauthorized");
