@@ -63,11 +63,11 @@ pub use read::{
     active_issuers, active_nodes, adopted_ca, adopted_cert, adopted_certs, adopted_issuer, adopted_issuers,
     after_audit_record, audit, audit_end, audit_hash, before_last, bundle, bundle_at, cert, certs,
     certs_by_serial, certs_like, cluster, deltas_since, due, epoch, features, find_adopted_certs, find_node,
-    had_expired, is_forgotten, issuer, issuer_chain, issuers, last_backup, last_certs, latest_cert,
-    listing_cas, live_certs, manager, managers, node, nodes, policy, public_url, recovery_window,
-    restored_copy, revision, revocation, root, root_place, root_rotation, roots, roots_changed_since,
-    shared_key, signing_root, state_hash, successor, token, tokens, untrusted_adopted_issuers, was_ahead_of,
-    webhook,
+    had_expired, is_forgotten, issuer, issuer_chain, issuers, keys_to_share, last_backup, last_certs,
+    latest_cert, listing_cas, live_certs, manager, managers, node, nodes, policy, public_url,
+    recovery_window, restored_copy, revision, revocation, root, root_place, root_rotation, roots,
+    roots_changed_since, shared_key, signing_root, state_hash, successor, token, tokens,
+    untrusted_adopted_issuers, was_ahead_of, webhook,
 };
 pub use read::{Inheritance, inheritance};
 pub use read::{
@@ -77,7 +77,7 @@ pub use read::{
 };
 pub use read::{
     ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,
-    proven_by, service_account, service_account_by_key, service_accounts, service_cert,
+    proven_by, serves_services, service_account, service_account_by_key, service_accounts, service_cert,
     service_cert_of_order, service_certs, service_certs_called, service_certs_with_address, service_issuer,
     service_issuers, service_successor, service_token, service_tokens, token_names, token_options,
 };

@@ -61,9 +61,11 @@ pub use dependents::{dependents_end, has_lost_right, workload_rules};
 pub use holder::{Successor, successor};
 pub(crate) use incidents::{confirmed_incidents, incidents, is_stolen_account, open_incidents, suspensions};
 pub use inheritance::{Inheritance, inheritance};
-pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, shared_key, unrecorded_distrusted};
+pub use issuers::{
+    IssuerPurpose, IssuerState, IssuerView, all_issuers, keys_to_share, shared_key, unrecorded_distrusted,
+};
 pub(crate) use issuers::{
-    further_certs, issuer_certs, lost_with_distrusted, lost_without_manager, signed_until,
+    further_certs, issuer_certs, lost_with_distrusted, lost_without_manager, manager_below, signed_until,
 };
 pub use list::{
     CertFilter, CertOrder, NodeFilter, active_nodes, after_audit_record, audit, audit_end, audit_hash,
@@ -81,7 +83,7 @@ pub use subjects::{bare_id_certs, has_mixed_subjects, node_subject, subject_of};
 
 pub use service::{
     ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,
-    proven_by, service_account, service_account_by_key, service_accounts, service_cert,
+    proven_by, serves_services, service_account, service_account_by_key, service_accounts, service_cert,
     service_cert_of_order, service_certs, service_certs_called, service_certs_with_address, service_issuer,
     service_issuers, service_successor, service_token, service_tokens, token_names, token_options,
 };

@@ -1,7 +1,7 @@
 //! CRLs (RFC 5280) and OCSP for external clients, such as nginx.
 //!
-//! The leader signs the CRLs of the root and of the issuers for services, whose keys are in the log. Each manager signs
-//! those of its issuers for nodes, and of keys in its PKCS#11 token. Managers copy each other's CRLs, so that each has
+//! The leader signs the CRLs of the root and of the issuers whose keys are in the log. Each manager signs those of its
+//! other issuers. Managers copy each other's CRLs, so that each has
 //! them all. Nodes do not use them, because managers push revocations to nodes.
 
 mod adopted;
@@ -16,6 +16,7 @@ mod store;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::body::Bytes;
 use certus_pki::{Sha256, SpiffeId};
@@ -25,17 +26,22 @@ use tokio::sync::watch;
 
 pub(crate) use self::adopted::Supply;
 use self::catalogue::CatalogueCache;
+pub(crate) use self::copy::WithoutSigner;
 pub(crate) use self::fault::ListFault;
 use self::store::ListStore;
 use crate::keys::ManagerDir;
 use crate::metrics::ManagerMetrics;
 use crate::state::group::Managers;
 
+/// The time after its start in which every node that runs has called a manager again.
+pub(crate) const NODES_RETURN_WITHIN: Duration = Duration::from_secs(35);
+
 /// The CRLs that this manager has.
 pub(crate) struct RevocationLists {
     managers: Arc<Managers>,
     dir: ManagerDir,
     metrics: ManagerMetrics,
+    started: Instant,
     catalogue: CatalogueCache,
     pub(crate) store: ListStore,
     /// The number of changes of the catalogue and the store.
@@ -57,6 +63,7 @@ impl RevocationLists {
         let changes = watch::Sender::new(0);
         RevocationLists {
             store: ListStore::open(&dir, changes.clone()),
+            started: Instant::now(),
             catalogue: CatalogueCache::default(),
             all: Mutex::default(),
             signing_fault: Mutex::default(),

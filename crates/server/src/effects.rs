@@ -34,7 +34,7 @@ impl EffectReport {
                 count: effect.count,
                 names: effect.names.clone(),
                 text,
-                remedy: remedy.map(str::to_owned),
+                remedy,
             }
         };
         effects.effects.iter().map(report).collect()

@@ -133,6 +133,10 @@ impl Cluster {
         let manager = Manager::start(options).await.expect("the manager starts");
         let address = manager.address();
         let OperatorIdentity { key, chain, bundle, .. } = operator;
+        // A compromise would cut a connection from before that move.
+        let has_moved =
+            async || manager.credentials().current().identity().is_some_and(|own| own.chain()[1] != chain[1]);
+        eventually("the manager's certificate is from its next issuer", has_moved).await;
         let operator = Operator::with_clock(&key, chain, bundle, address, clock);
         Cluster { dir, manager: Some(manager), others: BTreeMap::new(), address, operator, shift }
     }

@@ -2051,7 +2051,7 @@ pub struct ConfirmAccounts {
 pub struct EventRequest {
     #[prost(
         oneof = "event_request::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23"
     )]
     pub kind: ::core::option::Option<event_request::Kind>,
 }
@@ -2086,6 +2086,9 @@ pub mod event_request {
         /// Confirms for named incidents. The other confirmations by time mean the last incident.
         #[prost(message, tag = "9")]
         ConfirmIncidents(super::ConfirmIncidents),
+        /// Distrusts the issuer whose key hash begins with these hexadecimal digits.
+        #[prost(string, tag = "10")]
+        DistrustIssuer(::prost::alloc::string::String),
         /// Records the certificate of a worker or an operator that was issued after the restored backup was made.
         #[prost(message, tag = "20")]
         RecordChain(super::RecordChain),

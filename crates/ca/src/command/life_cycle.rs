@@ -271,13 +271,22 @@ pub enum LifeCycleCommand {
         /// The manager.
         by: SpiffeId,
     },
-    /// Gives all managers the key of an issuer for services, so that its CRLs need only a quorum.
+    /// Gives all managers the key of an issuer, so that its CRLs need only a quorum.
     ShareIssuerKey {
         /// The issuer's public key.
         issuer: Sha256,
-        /// Its private key, sealed with the cluster key.
+        /// Its private key: for services sealed with the cluster key, and for nodes with the root data key.
         key_sealed: Vec<u8>,
+        /// For nodes, the hash of the root's sealed key, which the same data key opens.
+        beside: Option<Sha256>,
         /// Its manager.
+        by: SpiffeId,
+    },
+    /// Distrusts one issuer, so that the root's CRL ends the certificates that the issuer's own CRL cannot list.
+    DistrustIssuer {
+        /// The issuer's key.
+        issuer: Sha256,
+        /// The admin.
         by: SpiffeId,
     },
     /// Takes a company's expired signature out of the chains, or puts it back after the time was set back.

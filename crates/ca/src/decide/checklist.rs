@@ -51,6 +51,7 @@ pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Re
             {
                 issuers_distrusted(change_set)
             }
+            LifeCycleCommand::DistrustIssuer { .. } => issuers_distrusted(change_set),
             LifeCycleCommand::DoubtRoot { .. } => open(change_set, &Cause::Restore, [Task::ReplaceRoot]),
             LifeCycleCommand::BeginDrill { .. } => close(change_set, |_| true),
             LifeCycleCommand::RecordBackup { .. } => backup_made(change_set),

@@ -4,6 +4,7 @@ mod allowance;
 mod clock;
 mod company;
 mod compromise;
+mod issuers;
 mod kept;
 pub(super) mod misuse;
 mod recovered;
@@ -13,19 +14,16 @@ mod selected;
 mod terms;
 
 use certus_pki::{
-    CertId, Certificate, Feature, Grant, Reason, Serial, Sha256, SpiffeId, TokenId, UnixTime, error_code,
+    CertId, Certificate, Feature, Grant, Reason, Serial, SpiffeId, TokenId, UnixTime, error_code,
 };
 
 use super::incident::Confirmation;
 use super::{ChangeSet, block, checklist, restore, root_rotation, service, token, withdraw};
 use crate::command::{CreateToken, LifeCycleCommand, Reply};
-use crate::limits::ROOT_KEY_SEALED_MAX;
 use crate::plan::{Abort, require_grant};
 use crate::read::replay;
-use crate::read::{self, Holder, IssuerPurpose, IssuerState, IssuerView};
-use crate::record::{
-    BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, Origin, SharedKey, Since, Suspendable,
-};
+use crate::read::{self, Holder};
+use crate::record::{BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, Origin, Since, Suspendable};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_LAST_BACKUP, key};
@@ -48,8 +46,8 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::ConfirmRenewal { node, cert, .. } => {
             return confirm_renewal(change_set, node, cert, by);
         }
-        LifeCycleCommand::RetireIssuer { issuer, .. } => retire_issuer(change_set, issuer)?,
-        LifeCycleCommand::DisownIssuer { issuer, .. } => disown_issuer(change_set, issuer, by)?,
+        LifeCycleCommand::RetireIssuer { issuer, .. } => issuers::retire(change_set, issuer)?,
+        LifeCycleCommand::DisownIssuer { issuer, .. } => issuers::disown(change_set, issuer, by)?,
         LifeCycleCommand::ReportCompromise { node, salt, cert, .. } => {
             compromise::manager(change_set, node, *salt, cert, by)?
         }
@@ -162,11 +160,12 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
             change_set.put(Table::Meta, key::root_place(&place.root), place);
         }
         LifeCycleCommand::AbandonIssuer { issuer, signs_lists, .. } => {
-            abandon_issuer(change_set, issuer, *signs_lists, by)?
+            issuers::abandon(change_set, issuer, *signs_lists, by)?
         }
-        LifeCycleCommand::ShareIssuerKey { issuer, key_sealed, .. } => {
-            share_key(change_set, issuer, key_sealed, by)?
+        LifeCycleCommand::ShareIssuerKey { issuer, key_sealed, beside, .. } => {
+            issuers::share_key(change_set, issuer, key_sealed, *beside, by)?
         }
+        LifeCycleCommand::DistrustIssuer { issuer, .. } => issuers::distrust(change_set, issuer, by)?,
         LifeCycleCommand::ExpireSignatures { .. } => company::expire(change_set, by)?,
         LifeCycleCommand::HoldRoot { root, is_held, .. } => {
             root_rotation::hold(change_set, root, *is_held, by)?
@@ -189,7 +188,9 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
             return token::creation_event(view, &create);
         }
         Command::RetireIssuer { issuer, .. } => LifeCycleEvent::IssuerEnded { issuer, distrusted: false },
-        Command::DisownIssuer { issuer, .. } => LifeCycleEvent::IssuerEnded { issuer, distrusted: true },
+        Command::DisownIssuer { issuer, .. } | Command::DistrustIssuer { issuer, .. } => {
+            LifeCycleEvent::IssuerEnded { issuer, distrusted: true }
+        }
         Command::ReportCompromise { node, .. } | Command::ReportOperator { node, .. } => {
             LifeCycleEvent::CompromiseReported { node }
         }
@@ -339,85 +340,6 @@ fn confirm_renewal(
         change_set.put(Table::Nodes, key::node(node), &NodeRecord { previous: None, ..record });
     }
     Ok(Reply::Done { revision: change_set.next_epoch().revision })
-}
-
-fn retire_issuer(change_set: &mut ChangeSet<'_>, key_hash: &Sha256) -> Result<(), Abort> {
-    let at = change_set.at;
-    let issuer = find_issuer(
-        change_set,
-        key_hash,
-        |issuer| matches!(issuer.state, IssuerState::Retiring { until } if until < at),
-    )?;
-    withdraw::issuer(change_set, &issuer, false)
-}
-
-fn disown_issuer(change_set: &mut ChangeSet<'_>, key_hash: &Sha256, by: &SpiffeId) -> Result<(), Abort> {
-    let issuer = own_issuer(change_set, key_hash, by)?;
-    withdraw::issuer(change_set, &issuer, true)
-}
-
-fn abandon_issuer(
-    change_set: &mut ChangeSet<'_>,
-    key_hash: &Sha256,
-    signs_lists: bool,
-    by: &SpiffeId,
-) -> Result<(), Abort> {
-    let is_abandoned = change_set.view.get(Table::Meta, &key::abandoned_issuer(key_hash))?.is_some();
-    if is_abandoned {
-        change_set.require_manager(by)?;
-        find_issuer(change_set, key_hash, |issuer| {
-            issuer.state.is_trusted() && issuer.manager.as_ref() == Some(by)
-        })?;
-    } else {
-        own_issuer(change_set, key_hash, by)?;
-        change_set.put(Table::Meta, key::abandoned_issuer(key_hash), &Since { at: change_set.at });
-    }
-    if signs_lists {
-        change_set.put(Table::Meta, key::listing_issuer(key_hash), &Since { at: change_set.at });
-    } else if is_abandoned {
-        change_set.delete(Table::Meta, key::listing_issuer(key_hash));
-    }
-    change_set.wake_watchers();
-    Ok(())
-}
-
-/// Records the key of an issuer for services. With the key of an issuer for nodes, a compromised manager could make nodes
-/// in another manager's name although the root is offline.
-fn share_key(
-    change_set: &mut ChangeSet<'_>,
-    key_hash: &Sha256,
-    sealed: &[u8],
-    by: &SpiffeId,
-) -> Result<(), Abort> {
-    change_set.require_manager(by)?;
-    find_issuer(change_set, key_hash, |issuer| {
-        issuer.purpose == IssuerPurpose::Services
-            && issuer.state.is_trusted()
-            && issuer.manager.as_ref() == Some(by)
-    })?;
-    if !(1..=ROOT_KEY_SEALED_MAX).contains(&sealed.len()) {
-        let allowed = format!("1 to {ROOT_KEY_SEALED_MAX} bytes");
-        return Err(Refusal::out_of_bounds("sealed key", allowed, sealed.len()).into());
-    }
-    change_set.put(Table::Meta, key::shared_key(key_hash), &SharedKey { sealed: sealed.to_vec() });
-    Ok(())
-}
-
-fn own_issuer(change_set: &ChangeSet<'_>, key_hash: &Sha256, by: &SpiffeId) -> Result<IssuerView, Abort> {
-    find_issuer(change_set, key_hash, |issuer| {
-        issuer.state == IssuerState::Signing && issuer.manager.as_ref() == Some(by)
-    })
-}
-
-fn find_issuer(
-    change_set: &ChangeSet<'_>,
-    key_hash: &Sha256,
-    matches: impl Fn(&IssuerView) -> bool,
-) -> Result<IssuerView, Abort> {
-    let issuer = read::all_issuers(change_set.view, change_set.at)?
-        .into_iter()
-        .find(|issuer| issuer.key_hash == *key_hash);
-    Ok(issuer.filter(matches).ok_or_else(|| Refusal::IssuerNotActive { actual: key_hash.short() })?)
 }
 
 /// Forgets a node. Checks the time again: the node may have renewed since the leader looked.

@@ -4,7 +4,7 @@
 
 use certus_pki::{Certificate, Sha256, SpiffeId};
 
-use super::{ChangeSet, root_rotation};
+use super::{ChangeSet, root_rotation, withdraw};
 use crate::command::Reply;
 use crate::limits::ROOT_KEY_SEALED_MAX;
 use crate::plan::Abort;
@@ -36,6 +36,7 @@ pub(super) fn take_offline(
         require_service_issuers_below(change_set, &record.key_id())?;
     }
     put(change_set, RootRecord { key_sealed: Vec::new(), ..record });
+    withdraw::unshare_keys_for_nodes(change_set)?;
     change_set.audit(Some(by.clone()), Event::RootTakenOffline { root: *root }, None);
     Ok(Reply::RootTakenOffline { root: *root })
 }

@@ -211,6 +211,14 @@ pub(super) fn undo(change_set: &mut ChangeSet<'_>, signing: &Sha256, by: &Spiffe
     let from = std::mem::replace(&mut rotation.signing, former.key_hash);
     rotation.replaced = None;
     let tokens = revoke_tokens(change_set, |pinned| *pinned == from)?;
+    if former.is_offline() {
+        withdraw::unshare_keys_for_nodes(change_set)?;
+    }
+    if replay::has(change_set.view, Feature::SafeDefaults)? {
+        // The next rotation drops the cross-certificate, and the root's CRL needs its serial.
+        let crosses = crosses_of(Some(&rotation.trusted)).filter(|cross| cross.key_hash() == from);
+        crosses.for_each(|cross| withdraw::remember_issuer_cert(change_set, &cross));
+    }
     if let Some(undone) = undone {
         let undone_id = undone.key_id();
         retire_by_plan(change_set, undone);
@@ -275,7 +283,7 @@ fn check_new_root(change_set: &ChangeSet<'_>, rotate: &RotateRoot) -> Result<Roo
         .map_err(|error| Refusal::mismatch("root", "a CA certificate", error).into())
 }
 
-/// Checks that the new root signed every issuer whose leaves are accepted, with the same name and key.
+/// Checks that the new root signed every issuer whose leaves stay accepted, with the same name and key.
 fn check_reissued_issuers(
     change_set: &ChangeSet<'_>,
     rotate: &RotateRoot,
@@ -287,7 +295,11 @@ fn check_reissued_issuers(
         check_issuer(&issuer, &root)?;
         anew.push(issuer);
     }
-    let live = live_issuers(change_set)?;
+    let mut live = live_issuers(change_set)?;
+    if rotate.cross.is_none() {
+        let all = read::all_issuers(change_set.view, change_set.at)?;
+        live.retain(|record| !all.iter().any(|one| one.key_hash == record.key_hash && one.was_shared));
+    }
     let has_same = |record: &IssuerRecord| {
         anew.iter().any(|issuer| {
             issuer.key_hash() == record.key_hash
@@ -432,8 +444,8 @@ fn contain_compromise(change_set: &mut ChangeSet<'_>) -> Result<u64, Abort> {
     for root in read::roots(change_set.view)? {
         change_set.delete(Table::Meta, key::former_root(&root.key_hash));
     }
-    // A disk or a backup that has the root's key has these too, and the new root would sign them again.
-    withdraw::issuers(change_set, |issuer| issuer.is_shared)?;
+    // A disk or a backup that has the root's key has these keys too.
+    withdraw::issuers(change_set, |issuer| issuer.was_shared)?;
     withdraw::joining_managers(change_set, None)?;
     withdraw::tokens(change_set, |_| true)
 }

@@ -11,7 +11,9 @@ use certus_pki::{
 };
 
 pub(super) use self::exposed_tokens::{account_token, exposed_tokens, join_tokens};
-pub(super) use self::issuers::{issuer, issuers, recover_issuer_certs, remember_issuer_cert};
+pub(super) use self::issuers::{
+    issuer, issuers, recover_issuer_certs, remember_issuer_cert, unshare_keys_for_nodes,
+};
 use super::{ChangeSet, withdrawal_rows};
 use crate::plan::Abort;
 use crate::read::replay;

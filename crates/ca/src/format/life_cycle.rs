@@ -64,7 +64,8 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     101 = EndStep { name, skip, by };
     102 = DoubtRoot { by };
     120 = ConfirmRenewal { node, cert, by };
-    121 = ShareIssuerKey { issuer, key_sealed, by };
+    121 = ShareIssuerKey { issuer, key_sealed, beside, by };
+    122 = DistrustIssuer { issuer, by };
 });
 
 /// The tags of [`LifeCycleCommand::SetTimeBack`] in a command.

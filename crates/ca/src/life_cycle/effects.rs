@@ -16,7 +16,7 @@ use crate::command::{Command, LifeCycleCommand};
 use crate::decide::Overlay;
 use crate::decide::execute;
 use crate::plan::separate_refusal;
-use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerState, Permit};
+use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, Permit};
 use crate::record::{
     AdmissionRule, AuditRecord, NodeRecord, Selection, ServiceToken, Suspendable, TokenRecord,
 };
@@ -427,9 +427,10 @@ impl Comparison<'_> {
             let keeps_others =
                 after.iter().any(|other| other.manager == issuer.manager && other.state.is_trusted());
             let name = match &issuer.manager {
-                Some(manager) if outcome == Outcome::Distrusted && issuer.is_shared && keeps_others => {
-                    format!("{} (for applications)", manager.id)
-                }
+                Some(manager) if outcome == Outcome::Distrusted && keeps_others => match issuer.purpose {
+                    IssuerPurpose::Nodes => format!("{} (for nodes)", manager.id),
+                    IssuerPurpose::Services => format!("{} (for applications)", manager.id),
+                },
                 Some(manager) => manager.id.to_string(),
                 None => issuer.key_hash.short(),
             };
@@ -462,7 +463,16 @@ impl Comparison<'_> {
             verifiers.extend(match issuer.map(|issuer| issuer.state) {
                 Some(IssuerState::Signing) => Some(Outcome::Revoked),
                 _ if issuer.is_some_and(|issuer| issuer.signs_lists) => Some(Outcome::Revoked),
-                Some(IssuerState::Retiring { .. }) => Some(Outcome::ListCannotGrow),
+                Some(IssuerState::Retiring { .. }) => {
+                    // The root's CRL ends a removed manager's own certificate.
+                    if read::cert(self.after, &revocation.cert)?
+                        .is_none_or(|cert| cert.node.role != Role::Manager)
+                    {
+                        let id = revocation.cert.issuer.prefix();
+                        self.report.add(Subject::Verifier, Outcome::ListCannotGrow, id, self.now);
+                    }
+                    None
+                }
                 Some(IssuerState::Retired | IssuerState::Distrusted) => None,
                 None if self.signs_adopted_list(&revocation.cert.issuer)? => Some(Outcome::Revoked),
                 None => Some(Outcome::NoList),

@@ -25,7 +25,7 @@ type Description = (&'static str, Option<&'static str>);
 
 impl Effect {
     /// Returns a sentence that names the subjects, and the operator's remedy if there is one.
-    pub fn describe(&self) -> (String, Option<&'static str>) {
+    pub fn describe(&self) -> (String, Option<String>) {
         let (sentence, remedy) = match self.subject {
             Subject::Holder(kind) => holders::describe(kind, self.outcome),
             Subject::Verifier => describe_applications(self.outcome),
@@ -43,7 +43,7 @@ impl Effect {
         if (self.subject, self.outcome) == (Subject::Block, Outcome::Blocked) {
             text += &format!(" Undo: certus block remove {}", self.only_plain_name().unwrap_or("NAME"));
         }
-        (text, remedy)
+        (text, remedy.map(|remedy| remedy.replacen("{}", self.only_plain_name().unwrap_or("ID"), 1)))
     }
 
     /// Returns `worker web-1`, `3 workers (web-1, web-2, web-3)` or `3 workers`.
@@ -149,8 +149,10 @@ fn describe_applications(outcome: Outcome) -> Description {
             Some("let the root sign its CRL: certus cluster root bring-online FILE"),
         ),
         Outcome::ListCannotGrow => (
-            "A CRL cannot be updated, because its manager or HSM is gone. Applications will learn of these revocations by OCSP only",
-            None,
+            "Applications that read only CRLs, such as nginx, will accept revoked certificates until they expire, because the key of their intermediate CA is gone ({})",
+            Some(
+                "revoke the intermediate CA, with all its certificates: certus cert revoke --intermediate {}",
+            ),
         ),
         Outcome::LosesRoot => (
             "Applications will refuse the cluster if they trust only one of these roots: {}",

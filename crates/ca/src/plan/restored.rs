@@ -25,7 +25,7 @@ pub fn check_chain(
 
 /// Returns the revocations and issuers in a node's report that are unrecorded and have not expired.
 ///
-/// It leaves out the issuers and certificates of present managers, which only a removal ends.
+/// It leaves out the certificates of present managers, and the issuers of those, which only a removal ends.
 pub fn unconfirmed(view: &dyn View, at: UnixTime, kept: &KeptTrust) -> Result<KeptTrust, StoreError> {
     let kept = kept.live(at, usize::MAX);
     let issuers = read::all_issuers(view, at)?;
@@ -34,9 +34,17 @@ pub fn unconfirmed(view: &dyn View, at: UnixTime, kept: &KeptTrust) -> Result<Ke
     let is_new = |issuer: &IssuerRef| {
         known(issuer).is_none() && ended.iter().all(|ended| ended.key_hash != issuer.key_hash)
     };
-    let retires = |issuer: &IssuerRef| {
-        known(issuer).is_some_and(|known| matches!(known.state, IssuerState::Retiring { .. }))
-    };
+    let mut distrusted = Vec::new();
+    for issuer in kept.distrusted {
+        let is_unconfirmed = match known(&issuer) {
+            Some(known) if known.state == IssuerState::Signing => {
+                replay::has(view, Feature::SafeDefaults)? && read::manager_below(view, known)?.is_none()
+            }
+            Some(known) => known.state.is_trusted(),
+            None => is_new(&issuer),
+        };
+        distrusted.extend(is_unconfirmed.then_some(issuer));
+    }
     let mut revocations = Vec::new();
     for revocation in kept.revocations {
         if read::journal::is_unconfirmed_revocation(view, &revocation.cert)? {
@@ -45,9 +53,7 @@ pub fn unconfirmed(view: &dyn View, at: UnixTime, kept: &KeptTrust) -> Result<Ke
     }
     Ok(KeptTrust::default()
         .with_revocations(revocations)
-        .with_distrusted(
-            kept.distrusted.into_iter().filter(|issuer| is_new(issuer) || retires(issuer)).collect(),
-        )
+        .with_distrusted(distrusted)
         .with_accepted(kept.accepted.into_iter().filter(is_new).collect()))
 }
 

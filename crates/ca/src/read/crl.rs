@@ -1,20 +1,23 @@
 //! The required content of the CRLs of the cluster's CAs.
 
 use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Included};
 
-use certus_pki::{Certificate, Reason, Revocation, RevokedCert, Root, Sha256, SpiffeId, UnixTime};
+use certus_pki::defaults::ROOT_LIFETIME;
+use certus_pki::{Certificate, Reason, Revocation, RevokedCert, Role, Root, Sha256, SpiffeId, UnixTime};
 
 use super::issuers::{
-    IssuerPurpose, IssuerState, IssuerView, all_issuers, issuer_certs, lost_with_distrusted, parse,
+    IssuerPurpose, IssuerState, IssuerView, all_issuers, further_certs, issuer_certs, lost_with_distrusted,
+    parse,
 };
 use super::{
-    adopted_cert, adopted_issuers, cluster, company, journal, revocations_from, root_rotation, roots,
-    signing_root, trusted_roots,
+    adopted_cert, adopted_issuers, cluster, company, journal, live_service_certs, managers, revocations_from,
+    root_rotation, roots, signing_root, trusted_roots,
 };
-use crate::limits::LISTED_AFTER_EXPIRY;
-use crate::record::{Cause, ChainRoot, IssuerCert, RootRecord, Task};
+use crate::limits::{CHUNK, LISTED_AFTER_EXPIRY};
+use crate::record::{Cause, CertRecord, ChainRoot, IssuerCert, RootRecord, ServiceHolder, Task};
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_ISSUER_CERT, decode, get, key, walk_meta};
+use crate::tables::{META_ISSUER_CERT, META_SERVICE_CERT, decode, get, key, walk, walk_meta};
 
 /// A CA of the cluster, with the certificates that it issued and that were revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +57,8 @@ pub fn active_issuers(view: &dyn View, at: UnixTime) -> Result<Vec<Certificate>,
 pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, StoreError> {
     let Some(cluster) = cluster(view)? else { return Ok(Vec::new()) };
     let issuers = all_issuers(view, at)?;
-    let ended = ended_issuer_certs(view, &issuers, at)?;
+    let mut ended = ended_issuer_certs(view, &issuers, at)?;
+    ended.extend(unneeded_crosses(view, &issuers, at)?);
     let trusted = trusted_roots(view)?.roots.into_iter().map(|root| (root.der().to_vec(), false));
     let former = former_roots(view, at)?.into_iter().map(|root| (root.der, true));
     let mut cas = Vec::new();
@@ -263,26 +267,101 @@ fn is_any_stray(view: &dyn View, root_ids: &BTreeSet<Vec<u8>>) -> Result<bool, S
     Ok(false)
 }
 
-/// Returns every unexpired certificate of the issuers that were retired or distrusted, with the key
-/// identifier of its root.
+/// Returns the cross-certificates of undone roots that no chain in use needs, each with the key identifier of its signer.
+fn unneeded_crosses(
+    view: &dyn View,
+    issuers: &[IssuerView],
+    now: UnixTime,
+) -> Result<Vec<(Vec<u8>, RevokedCert)>, StoreError> {
+    let known = root_rotation(view)?.map(|rotation| rotation.trusted.intermediates).unwrap_or_default();
+    let mut unneeded = Vec::new();
+    for root in former_roots(view, now)? {
+        let Some(above) = above_undone(view, &root.key_id())? else { continue };
+        if is_in_use(view, &root, issuers, now)? {
+            continue;
+        }
+        // 0.1.0 did not record the cross-certificate.
+        let in_bundle = known.iter().filter(|ca| ca.key_hash() == root.key_hash).map(IssuerCert::of);
+        let mut crosses = further_certs(view, &root.key_hash)?.into_iter().chain(in_bundle);
+        // The time of the undo is on no record. That of the rotation is.
+        let (at, reason) = (root.not_after.minus(ROOT_LIFETIME), Reason::CessationOfOperation);
+        let cross = crosses.find(|cross| cross.root_id == above && cross.not_after >= now);
+        unneeded.extend(cross.map(|cross| (above, RevokedCert { serial: cross.serial, at, reason })));
+    }
+    Ok(unneeded)
+}
+
+/// Returns true if an issuer's chain, or that of a certificate in use, leads through `root`.
+fn is_in_use(
+    view: &dyn View,
+    root: &RootRecord,
+    issuers: &[IssuerView],
+    now: UnixTime,
+) -> Result<bool, StoreError> {
+    let root_id = root.key_id();
+    for issuer in issuers.iter().filter(|issuer| issuer.state.is_trusted()) {
+        // Nodes build their chains from the bundle. Applications keep the chain that they got.
+        let has_chains = issuer.purpose == IssuerPurpose::Nodes || issuer.state == IssuerState::Signing;
+        let chain = issuer_chain(view, &issuer.der)?;
+        if has_chains && parse(Table::Issuers, &chain[0])?.authority_key_id.as_ref() == Some(&root_id) {
+            return Ok(true);
+        }
+    }
+    for cert in live_service_certs(view, now)? {
+        // A person needs time to install the successor of a manually issued certificate.
+        let may_be_used = cert.replaced_by.is_none() || matches!(cert.holder, ServiceHolder::Manual { .. });
+        let chain_root = get::<ChainRoot>(view, Table::Meta, &key::chain_root(&cert.cert))?;
+        if may_be_used && chain_root.is_some_and(|own| own.root_id == root_id) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the time of the removal for a manager's next issuer. That has signed only the manager's own certificates, and
+/// nobody has its key, so the root's CRL ends them. Nodes accept it for longer, because a backup of that manager needs it.
+fn removed_before_its_turn(view: &dyn View, issuer: &IssuerView) -> Result<Option<UnixTime>, StoreError> {
+    let (Some(cluster), IssuerPurpose::Nodes, false) = (cluster(view)?, issuer.purpose, issuer.was_shared)
+    else {
+        return Ok(None);
+    };
+    let owner = managers(view)?.into_iter().find(|manager| Some(manager.member) == issuer.member);
+    // After its turn, it may have signed certificates that a restore has lost.
+    let turn = issuer.not_after.minus(cluster.settings.issuer_lifetime);
+    let Some(at) = owner.and_then(|owner| owner.removed_at).filter(|at| *at < turn) else { return Ok(None) };
+    let (from, mut has_others) = (issuer.key_hash.as_bytes(), false);
+    walk(view, Table::Certs, Included(from), Excluded(&key::after_prefix(from)), CHUNK, |(_, value)| {
+        has_others = decode::<CertRecord>(Table::Certs, &value)?.node.role != Role::Manager;
+        Ok(!has_others)
+    })?;
+    walk_meta(view, &[META_SERVICE_CERT, from].concat(), &[], |_| {
+        has_others = true;
+        Ok(false)
+    })?;
+    Ok((!has_others).then_some(at))
+}
+
+/// Returns every unexpired certificate of the issuers that have ended, with the key identifier of its root.
 fn ended_issuer_certs(
     view: &dyn View,
     issuers: &[IssuerView],
     now: UnixTime,
 ) -> Result<Vec<(Vec<u8>, RevokedCert)>, StoreError> {
-    let on_record = issuers.iter().filter(|issuer| issuer.not_after >= now).filter_map(|issuer| {
+    let mut on_record = Vec::new();
+    for issuer in issuers.iter().filter(|issuer| issuer.not_after >= now) {
         let reason = match issuer.state {
             IssuerState::Distrusted => Reason::KeyCompromise,
             _ => Reason::CessationOfOperation,
         };
-        Some((issuer.key_hash, issuer.ended_at?, reason))
-    });
+        let ended_at = removed_before_its_turn(view, issuer)?.or(issuer.ended_at);
+        on_record.extend(ended_at.map(|at| (issuer.key_hash, at, reason)));
+    }
     // The time of their distrust is lost with their record.
     let lost_since = journal::restores(view)?.first().map_or(now, |restore| restore.data_at);
     let lost = lost_with_distrusted(view, issuers, now)?.into_iter();
     let lost = lost.map(|issuer| (issuer, lost_since, Reason::KeyCompromise));
     let mut ended = Vec::new();
-    for (issuer, at, reason) in on_record.chain(lost) {
+    for (issuer, at, reason) in on_record.into_iter().chain(lost) {
         let certs = issuer_certs(view, &issuer, now)?.into_iter();
         ended.extend(certs.map(|cert| (cert.root_id, RevokedCert { serial: cert.serial, at, reason })));
     }

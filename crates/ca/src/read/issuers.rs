@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use certus_pki::cert::CertificateError;
-use certus_pki::{Certificate, IssuerRef, Sha256, SpiffeId, UnixTime};
+use certus_pki::{Certificate, Feature, IssuerRef, Sha256, SpiffeId, UnixTime};
 
-use super::{cluster, issuer, issuers, managers, service_issuer, service_issuers};
+use super::{
+    cluster, issuer, issuers, managers, node, open_tasks, service_issuer, service_issuers, signing_root, uses,
+};
 use crate::limits::PLAN_TOLERANCE;
-use crate::record::{IssuerCert, IssuerEnd, ManagerRecord, SharedKey, Since};
+use crate::record::{IssuerCert, IssuerEnd, ManagerRecord, SharedKey, Since, Task};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_LOST_ISSUER, META_UNRECORDED_DISTRUSTED, decode, get, key, walk_meta};
 
@@ -56,6 +58,8 @@ pub struct IssuerView {
     pub signs_lists: bool,
     /// True if its key is in the log. The leader then signs its CRLs, and the compromise of any manager exposes it.
     pub is_shared: bool,
+    /// True if its key has ever been in the log. The compromise of the root then exposes it.
+    pub was_shared: bool,
     /// The issuer's manager; `None` before the first one has its member number, and for one that a restore
     /// had lost.
     pub manager: Option<SpiffeId>,
@@ -78,7 +82,7 @@ pub struct IssuerView {
 impl IssuerView {
     /// Returns true if the issuer was distrusted because of its own manager. A shared key can leak at any manager.
     pub(crate) fn implicates_its_manager(&self) -> bool {
-        self.state == IssuerState::Distrusted && !self.is_shared
+        self.state == IssuerState::Distrusted && !self.was_shared
     }
 }
 
@@ -115,10 +119,12 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
             let is_kept = abandoned.is_some()
                 && owner.is_some_and(|owner| owner.removed_at.is_none())
                 && view.get(Table::Meta, &key::listing_issuer(&key_hash))?.is_some();
-            let is_shared = view.get(Table::Meta, &key::shared_key(&key_hash))?.is_some();
+            let shared = shared_key(view, &key_hash)?;
+            let is_shared = shared.as_ref().is_some_and(|sealed| !sealed.is_empty());
             all.push(IssuerView {
                 signs_lists: state == IssuerState::Signing || ((is_kept || is_shared) && state.is_trusted()),
                 is_shared,
+                was_shared: shared.is_some(),
                 key_hash,
                 purpose,
                 state,
@@ -147,6 +153,42 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
         add(IssuerPurpose::Services, record, issuer.active, owner)?;
     }
     Ok(all)
+}
+
+/// Returns the issuers whose keys `manager` should share, unless they are in a PKCS#11 token.
+///
+/// Keys for nodes are sealed like the root's, and so need the root online. A compromise distrusts every shared issuer, so the
+/// one that authenticates the manager stays private. Sharing also waits until an exposed root is replaced, or nodes would
+/// have to renew twice.
+pub fn keys_to_share(
+    view: &dyn View,
+    manager: &SpiffeId,
+    now: UnixTime,
+) -> Result<Vec<IssuerView>, StoreError> {
+    if !uses(view, Feature::SafeDefaults)? {
+        return Ok(Vec::new());
+    }
+    let has_safe_root = signing_root(view)?.is_some_and(|root| !root.is_offline())
+        && open_tasks(view)?.iter().all(|open| open.task != Task::ReplaceRoot);
+    let own = node(view, manager)?.map(|record| record.newest.issuer);
+    let mut issuers = all_issuers(view, now)?;
+    issuers.retain(|issuer| {
+        issuer.manager.as_ref() == Some(manager)
+            && issuer.state.is_trusted()
+            && !issuer.is_shared
+            && (issuer.purpose == IssuerPurpose::Services || (has_safe_root && own != Some(issuer.key_hash)))
+    });
+    Ok(issuers)
+}
+
+/// Returns a present manager whose newest certificate is from `issuer`.
+pub(crate) fn manager_below(view: &dyn View, issuer: &IssuerView) -> Result<Option<SpiffeId>, StoreError> {
+    for manager in managers(view)?.into_iter().filter(|manager| manager.removed_at.is_none()) {
+        if node(view, &manager.node)?.is_some_and(|record| record.newest.issuer == issuer.key_hash) {
+            return Ok(Some(manager.node));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the sealed private key of an issuer, if its manager has shared it.

@@ -22,8 +22,8 @@ pub use origins::{lost_names, receipts_called};
 
 use super::{admission, cert, epoch, node, restored_copy, revocation, service_cert, terms, token};
 use crate::record::{
-    AccountId, BlockTarget, CertOrigin, CertRecord, Credential, JournalEntry, JournalHead, JournalRow,
-    LastCommitted, NodeRecord, NodeState, Receipt, Restore, ServiceHolder, Withdrawal, WorkloadRule,
+    AccountId, BlockTarget, Cause, CertOrigin, CertRecord, Credential, JournalEntry, JournalHead, JournalRow,
+    LastCommitted, NodeRecord, NodeState, Receipt, Restore, ServiceHolder, Task, Withdrawal, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -155,6 +155,13 @@ pub fn restore_of(view: &dyn View, generation: u64) -> Result<Option<Restore>, S
 /// Returns the restore or recovery that began the current generation.
 pub fn last_restore(view: &dyn View) -> Result<Option<Restore>, StoreError> {
     restore_of(view, epoch(view)?.generation)
+}
+
+/// Returns true from a recovery until an operator has repeated what it may have lost.
+pub fn is_recovered(view: &dyn View) -> Result<bool, StoreError> {
+    Ok(super::open_tasks(view)?
+        .iter()
+        .any(|open| open.task == Task::RepeatLost && open.cause == Cause::Recovery))
 }
 
 /// Returns true if a journal that goes from `complete_from` to `reached` has no gap since the data of `restore`. One from a

@@ -14,7 +14,7 @@ use crate::record::{
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
     META_SERVICE_ACCOUNT, META_SERVICE_CERT, META_SERVICE_EXPIRY, META_SERVICE_ISSUER, META_SERVICE_TOKEN,
-    decode, get, get_required, key, walk,
+    decode, get, get_required, key, walk, walk_meta,
 };
 
 /// Returns the token for services with this id.
@@ -318,4 +318,16 @@ pub fn service_certs(
         }
     }
     Ok(Page { items, next: last.map(Cursor::from_bytes) })
+}
+
+/// Returns true if the cluster has ever made a token for services, or a certificate for one.
+pub fn serves_services(view: &dyn View) -> Result<bool, StoreError> {
+    let mut is_found = false;
+    for prefix in [META_SERVICE_TOKEN, META_SERVICE_CERT] {
+        walk_meta(view, prefix, &[], |_| {
+            is_found = true;
+            Ok(false)
+        })?;
+    }
+    Ok(is_found)
 }

@@ -506,10 +506,10 @@ pub(crate) struct ChainRoot {
     pub(crate) root_id: Vec<u8>,
 }
 
-/// The private key of an issuer that every manager has.
+/// The private key of an issuer that its manager has shared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SharedKey {
-    /// Sealed with the cluster key.
+    /// Empty after the root data key that sealed it was destroyed.
     pub(crate) sealed: Vec<u8>,
 }
 

@@ -407,7 +407,9 @@ impl World {
         let expected = match self.model.record.issuers.get(&self.model.certs[cert].issuer) {
             None => Some(Outcome::NoList),
             Some(issuers) if issuers.is_distrusted || self.model.certs[cert].not_after < self.now() => None,
-            Some(issuers) if issuers.retiring_since.is_some() => Some(Outcome::ListCannotGrow),
+            Some(issuers) if issuers.retiring_since.is_some() => {
+                (role(kind) != Some(Role::Manager)).then_some(Outcome::ListCannotGrow)
+            }
             Some(_) => Some(Outcome::Revoked),
         };
         let revoke = fact(|model| if is_node { model.revoke(name) } else { model.revoke_cert(cert) });

@@ -318,6 +318,11 @@ impl Model {
         if cert.not_after < self.now || record.listed.contains(&number) || !has_root {
             return Some(false);
         }
+        // The cross-certificate of an undone root is revoked once all holders have replaced their certificates.
+        let is_below_undone = record.undone.contains(&cert.undone.unwrap_or(cert.root));
+        if is_below_undone && self.holding.get(&cert.holder) != Some(&number) {
+            return None;
+        }
         (!self.revoked.contains(&number) && self.now <= listed_at.plus(LONGEST)).then_some(true)
     }
 

@@ -196,6 +196,8 @@ pub(crate) struct Info {
       all certificates of an ACME account; also deactivates the account
   certus cert revoke --token 3f09c1a2b4d5 --dry-run
       shows who joined with this token; without --dry-run, revokes them and the token
+  certus cert revoke --intermediate 4ca1e07b95d2f3c8 --dry-run
+      shows who has certificates from this intermediate CA; without --dry-run, revokes it
   certus cert revoke host-a --ca certs
       in a file-based CA, also its previous certificates; updates all.crl, which the hosts need
 
@@ -208,12 +210,15 @@ pub(crate) struct Revoke {
     /// certificate and its chain
     #[arg(
         value_name = "NODE|SERIAL|FILE",
-        required_unless_present = "selection",
+        required_unless_present_any = ["selection", "intermediate"],
         conflicts_with = "selection"
     )]
     pub(crate) object: Option<String>,
     #[command(flatten)]
     pub(crate) selection: Selection,
+    /// An intermediate CA of the cluster, with all its certificates; for revocations that its own CRL cannot list
+    #[arg(long, value_name = "ID", conflicts_with_all = ["object", "selection", "reason"])]
+    pub(crate) intermediate: Option<String>,
     /// Reason of the revocation
     #[arg(long, value_name = "REASON", default_value = "unspecified")]
     pub(crate) reason: Reason,

@@ -104,9 +104,8 @@ pub(crate) struct Approve {
     /// that certificate. Needs the permission level admin
     #[arg(long, conflicts_with = "refuse")]
     pub(crate) restored: bool,
-    /// Distrust intermediate CAs: a prefix of the key hash of one that is newer than the backup, or the id of a
-    /// lost manager whose CRL lacks a revocation; may be repeated
-    #[arg(long, value_name = "ISSUER|ID", requires = "restored", conflicts_with = "name")]
+    /// Distrust an intermediate CA that is newer than the backup, by a prefix of its key hash; may be repeated
+    #[arg(long, value_name = "ISSUER", requires = "restored", conflicts_with = "name")]
     pub(crate) distrust: Vec<String>,
     /// Show what --restored would record, and change nothing
     #[arg(long, requires = "restored")]

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use crate::args::AdmitCommand;
 use crate::context::Context;
+use crate::events::enforcement::exit_of;
 use crate::events::{confirmation, effects};
 use crate::output::terminal::{Exit, count};
 
@@ -89,5 +90,5 @@ async fn remove(
             context.next_command(&format!("admit remove {name} --revoke"))
         ));
     }
-    Ok(Exit::Done)
+    Ok(exit_of(None, &report.effects))
 }

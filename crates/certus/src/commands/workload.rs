@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::args::{AllowWorkload, ForbidWorkload, WorkloadCommand};
 use crate::context::Context;
-use crate::events::enforcement::{EnforcementData, enforced, note_lists, wait_for_withdrawal};
+use crate::events::enforcement::{EnforcementData, enforced, exit_of, wait_for_withdrawal};
 use crate::events::{confirmation, effects};
 use crate::output::format;
 use crate::output::terminal::{Exit, count, table, thousands};
@@ -108,7 +108,6 @@ async fn forbid(context: &Context, args: &ForbidWorkload) -> Result<Exit, Diagno
         let more = enforced.unwrap_or_default() + &effects::lines(&report.effects);
         format!("forbidden {id}   {revoked} revoked{more}")
     });
-    note_lists(context, &report.lists_behind, &report.lists_final);
     if !args.on.is_empty() {
         let rules = managers.workload_rules().await.unwrap_or_default().into_iter();
         let left: Vec<String> =
@@ -121,8 +120,7 @@ async fn forbid(context: &Context, args: &ForbidWorkload) -> Result<Exit, Diagno
             ));
         }
     }
-    let is_pending = enforcement.is_some_and(|enforcement| !enforcement.pending.is_empty());
-    Ok(if is_pending { Exit::Problems } else { Exit::Done })
+    Ok(exit_of(enforcement.as_ref(), &report.effects))
 }
 
 /// Checks the arguments, and shortens each to its last part, which the protocol takes.

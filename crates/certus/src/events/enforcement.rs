@@ -4,12 +4,13 @@ use std::time::{Duration, Instant};
 
 use certus_client::operator::ManagerClient;
 use certus_pki::{Diagnostic, UnixTime};
+use certus_server::EffectReport;
 use certus_wire::v1;
 use serde::Serialize;
 
-use crate::context::Context;
+use super::effects::is_unlisted;
 use crate::output::format::{self, DiagnosticData};
-use crate::output::terminal::count;
+use crate::output::terminal::{Exit, count};
 use certus_client::view::gaps;
 use certus_client::view::node_state::ahead;
 
@@ -75,28 +76,10 @@ struct OfflineData {
     since: Option<String>,
 }
 
-/// Notes which CRLs cannot be signed now. Only external clients are affected: nodes do not use CRLs.
-pub(crate) fn note_lists(context: &Context, behind: &[String], removed: &[String]) {
-    if !behind.is_empty() {
-        context.terminal.note(&format!(
-            "nginx and other applications that read CRLs still accept this certificate. Only {} can sign its CRL, and that manager or \
-             its HSM does not answer",
-            behind.join(", ")
-        ));
-    }
-    for manager in removed {
-        context.terminal.note(&final_list(manager));
-    }
-}
-
-/// Returns the note that the CRL of a removed manager's issuer is final.
-pub(crate) fn final_list(manager: &str) -> String {
-    format!(
-        "the CRL of an intermediate CA of {manager} can no longer be updated, because that manager was removed or lacks the key. Nodes \
-         and OCSP know the revocation, but nginx and other applications that read CRLs accept the certificate until it expires. If the key \
-         is in an HSM, reconnect the HSM. If a restore has lost the key, distrust the intermediate CA: certus approve --restored --distrust {manager}. \
-         If the HSM is lost, or the manager was removed and has not joined again (try --dry-run first): certus manager remove {manager} --compromised"
-    )
+/// Returns the exit code of a withdrawal: a problem if a node does not enforce it yet, or no CRL can list it.
+pub(crate) fn exit_of(enforcement: Option<&v1::EnforcementReply>, effects: &[EffectReport]) -> Exit {
+    let is_pending = enforcement.is_some_and(|reply| !reply.pending.is_empty());
+    if is_pending || effects.iter().any(is_unlisted) { Exit::Problems } else { Exit::Done }
 }
 
 /// Returns the serials of the revoked certificates.

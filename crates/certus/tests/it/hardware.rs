@@ -3,7 +3,7 @@
 mod device;
 mod events;
 mod files;
-mod managers;
+pub(crate) mod managers;
 
 use test_requirements::has_program;
 
@@ -13,7 +13,7 @@ const SOFTHSM: &str = "/usr/lib/softhsm/libsofthsm2.so";
 const PIN: &str = "pin-of-the-test";
 
 /// Returns a world whose default module is SoftHSM, with these tokens.
-fn with_tokens(labels: &[&str]) -> Option<World> {
+pub(crate) fn with_tokens(labels: &[&str]) -> Option<World> {
     if !["softhsm2-util", "pkcs11-tool", "openssl"].into_iter().all(has_program) {
         return None;
     }
@@ -34,7 +34,7 @@ fn with_tokens(labels: &[&str]) -> Option<World> {
     Some(world)
 }
 
-fn uri(token: &str, object: &str) -> String {
+pub(crate) fn uri(token: &str, object: &str) -> String {
     format!("pkcs11:token={token};object={object}?pin-source=pin")
 }
 

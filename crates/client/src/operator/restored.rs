@@ -83,26 +83,14 @@ impl RestorePlan {
             && self.distrusted.is_empty()
     }
 
-    /// Distrusts the accepted issuer whose key hash begins with `digits`, or the issuers of the lost manager with this id
-    /// whose lists lack revocations.
-    pub fn distrust(&mut self, digits: &str, unlisted: &[v1::UnlistedRevocations]) -> Result<(), Diagnostic> {
-        let of_manager = unlisted.iter().filter(|one| one.manager.ends_with(&format!("/{digits}")));
-        let kept = v1::KeptTrust {
-            distrusted: of_manager.flat_map(|one| one.issuers.clone()).collect(),
-            ..Default::default()
-        };
-        let issuers = kept_from_wire(&kept).map_err(|error| error.explain())?.distrusted;
-        if !issuers.is_empty() {
-            issuers.into_iter().for_each(|issuer| _ = self.distrusted.entry(issuer).or_default());
-            return Ok(());
-        }
+    /// Distrusts the accepted issuer whose key hash begins with `digits`.
+    pub fn distrust(&mut self, digits: &str) -> Result<(), Diagnostic> {
         let has_digits =
             |issuer: &&IssuerRef| issuer.key_hash.to_string().starts_with(&digits.to_ascii_lowercase());
         let matches: Vec<IssuerRef> = self.accepted.keys().filter(has_digits).copied().collect();
         if matches.is_empty() || matches.iter().any(|issuer| issuer.key_hash != matches[0].key_hash) {
-            let message = format!(
-                "`{digits}` matches neither a single unrecorded intermediate CA that nodes accept, nor a lost manager whose CRL lacks a revocation"
-            );
+            let message =
+                format!("`{digits}` does not match exactly one unrecorded intermediate CA that nodes accept");
             return Err(Diagnostic::new(error_code::USAGE, message).hint(
                 "certus approve --restored --dry-run lists them; for any other compromised manager: certus \
                  manager remove ID --compromised",

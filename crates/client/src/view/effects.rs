@@ -1,5 +1,8 @@
 //! The sentences of effects, for commands and the dashboard.
 
+use std::collections::BTreeSet;
+
+use certus_pki::Sha256;
 use certus_wire::v1;
 
 use super::format::named;
@@ -17,6 +20,13 @@ const ACTS: [(&str, &str); 10] = [
     ("Suspended", "suspend"),
     ("Unblocked", "unblock"),
 ];
+
+/// Returns the remedy for revocations that the CRLs of `issuers` cannot list.
+pub fn revoke_intermediates(issuers: &[Sha256]) -> String {
+    let ids = BTreeSet::from_iter(issuers.iter().map(Sha256::prefix));
+    let commands = Vec::from_iter(ids.iter().map(|id| format!("certus cert revoke --intermediate {id}")));
+    format!("revoke the intermediate CA, with all its certificates: {}", commands.join("; "))
+}
 
 /// Returns the sentence of an effect. If that does not name the subjects, they follow it.
 pub fn sentence(effect: &v1::Effect) -> String {

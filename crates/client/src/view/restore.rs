@@ -3,7 +3,8 @@
 use certus_pki::{Diagnostic, error_code, escape};
 use certus_wire::v1;
 
-use super::format::{at, count, named, short_hash, short_node};
+use super::effects::revoke_intermediates;
+use super::format::{at, count, full_hash, named, short_hash, short_node};
 
 /// Explains why an admin has to run `approve --restored`, if one has to.
 pub fn waits(restore: &v1::RestoreState) -> Option<Diagnostic> {
@@ -81,9 +82,8 @@ pub fn unlisted(one: &v1::UnlistedRevocations) -> Diagnostic {
         listed(one.holders.as_ref()),
         at(one.until).date()
     );
-    Diagnostic::new(error_code::NOT_LISTED, message).hint(format!(
-        "to distrust these and the other certificates from before the loss: certus approve --restored --distrust {manager}"
-    ))
+    let issuers = one.issuers.iter().filter_map(|issuer| full_hash(&issuer.key_hash));
+    Diagnostic::new(error_code::NOT_LISTED, message).hint(revoke_intermediates(&Vec::from_iter(issuers)))
 }
 
 /// Explains a root that the restore has brought back.

@@ -37,6 +37,14 @@ impl Sha256 {
     pub fn short(&self) -> String {
         format!("{:02x}{:02x}…{:02x}", self.0[0], self.0[1], self.0[31])
     }
+
+    /// The number of digits in a [`prefix`](Self::prefix).
+    pub const PREFIX_DIGITS: usize = 16;
+
+    /// Returns the first digits, with which a command can name the hash.
+    pub fn prefix(&self) -> String {
+        hex(&self.0[..Sha256::PREFIX_DIGITS / 2])
+    }
 }
 
 impl fmt::Display for Sha256 {

@@ -270,8 +270,7 @@ impl v1::cluster_server::Cluster for Cluster {
     ) -> Answer<v1::RevocationListSet> {
         let caller = caller_of(&request)?;
         restored::await_report(&self.context, &caller).await;
-        let is_manager = caller.role == Role::Manager;
-        let answer = self.context.revocation_lists.answer(request.get_ref(), is_manager);
+        let answer = self.context.revocation_lists.answer(request.get_ref(), caller.role);
         let answer = super::unless_stopping(&self.context, answer).await?;
         answer.map(Response::new).map_err(|error| refuse(&error))
     }

@@ -41,7 +41,13 @@ pub(super) async fn cluster_wide(
             // Nobody else knows which nodes it had.
             all.moving.extend(offline(context, &arrived)?.0.into_iter().map(|offline| offline.node));
         }
-        all.moving = still_moving(context, &all.moving, &arrived)?;
+        // A node may have left since, because the change has distrusted its issuer.
+        let mut settled = arrived;
+        let epoch = certus_wire::epoch(request.epoch.as_ref());
+        settled.retain(|_, node| {
+            certus_wire::epoch(node.enforced.as_ref()) >= epoch || all.pending.contains(&node.node)
+        });
+        all.moving = still_moving(context, &all.moving, &settled)?;
         let left = until.saturating_duration_since(Instant::now());
         if all.moving.is_empty() || left.is_zero() {
             break all;

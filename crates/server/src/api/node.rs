@@ -63,8 +63,11 @@ impl v1::node_server::Node for Node {
             };
             admit(&self.context, application).await.map(|(_, chain)| chain).map_err(|why| (why, false))
         } else {
-            let renewed =
-                self.context.issuance.renew(RenewRequest { node: node.clone(), from, public_key }).await;
+            let renewed = self
+                .context
+                .issuance
+                .renew(RenewRequest { node: node.clone(), from, public_key }, None)
+                .await;
             renewed.map_err(|error| (certus_pki::Explain::explain(&error), error.is_by_copy()))
         };
         match renewed {
@@ -149,6 +152,7 @@ impl v1::node_server::Node for Node {
             journal::Sent::begin(&context, first.journal.as_ref()).await.map_err(|why| refuse(&why))?;
         let kept = journal::note_kept(&context, &node, &first.kept.unwrap_or_default());
         let kept = journal::left_to_record(&context, &node, kept).await;
+        let issuer = peer.peer.cert.issuer;
         let stream = context.presence.arrived(&node, context.state.now(), node_epoch);
         context.presence.authenticated(&node, stream, &peer.peer, &first.version);
         // A restart of a worker with a full disk needs its previous certificate.
@@ -177,7 +181,13 @@ impl v1::node_server::Node for Node {
                 updates,
             };
             let Err(why) = watcher.run(node_epoch, kept, reports).await;
-            context.presence.left(&node, stream, context.state.now());
+            let must_renew = context.publisher.current().bundle().has_distrusted(&issuer);
+            context.presence.left(
+                &node,
+                stream,
+                context.state.now(),
+                must_renew.then_some(&context.identity),
+            );
             context.reports.left(&node, stream, context.state.now());
             context.copies.closed(&node, stream);
             info!(%node, why, "watch ended");

@@ -14,13 +14,12 @@ use certus_wire::status::explanation_to_wire;
 use certus_wire::{cert_id_to_wire, kept_from_wire, kept_to_wire, names, v1};
 
 use crate::context::ManagerContext;
+use crate::crl::NODES_RETURN_WITHIN;
 use crate::issuing::kept_reports::{holder_name, rejected};
 use crate::issuing::unknown_certificates::Seen;
 
 /// Certificates that one manager lists: each costs the check of a signature.
 const LISTED_MAX: usize = 1000;
-/// The time after its start in which every node that runs has called a manager again.
-const NODES_RETURN_WITHIN: Duration = Duration::from_secs(35);
 /// The time in which a worker that has started has reported what it has kept.
 const REPORTS_WITHIN: Duration = Duration::from_secs(3);
 

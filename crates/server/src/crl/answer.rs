@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use certus_ca::ListingCa;
 use certus_ca::journal::recent_restores;
-use certus_pki::{CertId, Reason, SpiffeId, UnixTime};
+use certus_pki::{CertId, Diagnostic, Reason, Role, SpiffeId, UnixTime, error_code};
 use certus_wire::v1;
 
-use super::RevocationLists;
 use super::catalogue::Catalogue;
 use super::store::SignedList;
+use super::{NODES_RETURN_WITHIN, RevocationLists};
 use crate::issuing::error::MaintenanceError;
 use crate::issuing::kept_reports::holder_name;
+use crate::state::replicated_state::StateError;
 
 /// How long to wait for a CRL that is being signed or copied. That takes less than a second.
 const SETTLED_WITHIN: Duration = Duration::from_secs(2);
@@ -46,6 +47,21 @@ impl RevocationLists {
             };
             !ca.is_frozen && !self.store.list(&ca.key_hash).is_some_and(is_complete)
         })
+    }
+
+    /// Fails while the CRLs may lack revocations that a restore or recovery has lost, and that workers are about to return.
+    /// Applications then keep their last CRLs, as they do without a manager.
+    pub(crate) fn require_complete(&self, catalogue: &Catalogue) -> Result<(), Diagnostic> {
+        // A recovery has no approval that would end the wait.
+        let is_open = catalogue.restore().is_some_and(|restore| restore.is_pending)
+            || (catalogue.is_recovered && self.started.elapsed() < NODES_RETURN_WITHIN);
+        if !is_open || (!catalogue.awaits_workers && self.awaited(catalogue).all(|ca| ca.is_root)) {
+            return Ok(());
+        }
+        let message =
+            "the managers were restored, and publish CRLs once a worker has returned the lost revocations";
+        Err(Diagnostic::new(error_code::RESTORE_WAITS, message)
+            .hint("start a worker, and try again. If none will come back: certus approve --restored"))
     }
 
     /// Returns the retiring issuers whose CRL is missing or lacks a revocation. The certificate of the
@@ -128,8 +144,9 @@ impl RevocationLists {
     pub(crate) async fn answer(
         &self,
         request: &v1::RevocationListsRequest,
-        is_manager: bool,
+        role: Role,
     ) -> Result<v1::RevocationListSet, MaintenanceError> {
+        let is_manager = role == Role::Manager;
         let have: HashMap<&[u8], u64> = request.have.iter().map(|list| (&list.ca[..], list.number)).collect();
         let is_newer = |list: &Arc<SignedList>| {
             have.get(&list.ca.as_bytes()[..]).is_none_or(|number| *number < list.number)
@@ -151,6 +168,11 @@ impl RevocationLists {
             let _ = tokio::time::timeout(wait, newer_list).await;
         }
         let catalogue = self.catalogue()?;
+        // A worker delivers no CRL that lacks a revocation that it knows.
+        if role == Role::Client {
+            self.require_complete(&catalogue)
+                .map_err(|why| MaintenanceError::State(StateError::Explained(why)))?;
+        }
         let lists = self.served(&catalogue, is_manager).into_iter().filter(is_newer);
         let incomplete = self.awaited(&catalogue).chain(self.outdated(&catalogue));
         let incomplete = incomplete.map(|ca| v1::IncompleteRevocationList {

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{ClusterState, IssuerView, ListingCa, RootRecord};
+use certus_ca::{ClusterState, IssuerView, ListingCa, Restore, RootRecord, journal};
 use certus_pki::{CertId, Sha256, UnixTime};
 use parking_lot::{Mutex, RwLock};
 
@@ -25,6 +25,10 @@ pub(crate) struct Catalogue {
     pub(super) chains: HashMap<Sha256, Vec<Vec<u8>>>,
     /// The certificates in the reports that an admin has rejected.
     pub(super) rejected: Vec<CertId>,
+    /// True after a restore or recovery, while workers are expected and none has returned its journal.
+    pub(super) awaits_workers: bool,
+    /// True after a recovery, until an operator has repeated the lost changes.
+    pub(super) is_recovered: bool,
     source: Source,
     read_at: UnixTime,
 }
@@ -35,6 +39,7 @@ struct Source {
     cluster: ClusterState,
     roots: Vec<RootRecord>,
     issuers: Vec<IssuerView>,
+    restore: Option<Restore>,
 }
 
 /// The last catalogue.
@@ -48,6 +53,11 @@ pub(super) struct CatalogueCache {
 impl Catalogue {
     pub(super) fn cluster(&self) -> &ClusterState {
         &self.source.cluster
+    }
+
+    /// Returns the restore or recovery that began the current generation.
+    pub(super) fn restore(&self) -> Option<&Restore> {
+        self.source.restore.as_ref()
     }
 
     pub(super) fn is_fresh(&self, now: UnixTime) -> bool {
@@ -66,6 +76,11 @@ impl Catalogue {
         is_on_record && self.ca(key_hash).is_none()
     }
 
+    /// Returns true if managers share the keys of such issuers now.
+    pub(super) fn shares_keys_of(&self, issuer: &ListingCa) -> bool {
+        issuer.for_services || self.source.roots.iter().any(|root| root.active && !root.is_offline())
+    }
+
     /// Returns true for a root whose key is not in the cluster.
     pub(crate) fn is_offline_root(&self, key_hash: &Sha256) -> bool {
         self.source.roots.iter().any(|root| root.key_hash == *key_hash && root.is_offline())
@@ -81,6 +96,7 @@ impl Source {
             cluster,
             roots: certus_ca::roots(view)?,
             issuers: certus_ca::all_issuers(view, now)?,
+            restore: journal::last_restore(view)?.filter(|restore| !restore.is_drill),
         }))
     }
 }
@@ -100,8 +116,7 @@ impl RevocationLists {
         }
         // If the tables changed after `source` was read, the next call reads them again.
         let cas = state.scan(|view| certus_ca::listing_cas(view, now)).map_err(MaintenanceError::State)?;
-        let reports =
-            state.read(|view| certus_ca::journal::reports(view)).map_err(MaintenanceError::State)?;
+        let reports = state.read(|view| journal::reports(view)).map_err(MaintenanceError::State)?;
         let rejected = reports.iter().filter(|one| !one.counts).flat_map(|one| &one.report.revocations);
         let rejected = rejected.map(|one| one.cert).collect();
         let responder_keys =
@@ -112,9 +127,23 @@ impl RevocationLists {
             cas.iter().filter(|ca| !ca.is_root).map(chain).collect()
         });
         let chains = chains.map_err(MaintenanceError::State)?;
-        let catalogue = Arc::new(Catalogue { cas, responder_keys, chains, rejected, source, read_at: now });
+        let unheard = source.restore.as_ref().filter(|restore| restore.witnesses.is_empty());
+        let away = unheard.map(|restore| state.scan(|view| journal::not_returned(view, restore)));
+        let awaits_workers =
+            away.transpose().map_err(MaintenanceError::State)?.is_some_and(|away| !away.is_empty());
+        let is_recovered = state.read(|view| journal::is_recovered(view)).map_err(MaintenanceError::State)?;
+        let catalogue = Arc::new(Catalogue {
+            cas,
+            responder_keys,
+            chains,
+            rejected,
+            awaits_workers,
+            is_recovered,
+            source,
+            read_at: now,
+        });
         *self.catalogue.last.write() = Some(catalogue.clone());
-        if last.is_none_or(|last| last.cas != catalogue.cas) {
+        if last.is_none_or(|last| last.cas != catalogue.cas || last.awaits_workers != awaits_workers) {
             self.changes.send_modify(|count| *count += 1);
         }
         Ok(catalogue)

@@ -31,6 +31,8 @@ pub(crate) struct WithoutSigner {
     pub(crate) away: Vec<String>,
     /// Removed managers. Their issuers are retiring, and sign no more CRLs.
     pub(crate) removed: Vec<String>,
+    /// The issuers of the managers in `away`.
+    pub(crate) waiting: Vec<Sha256>,
 }
 
 impl RevocationLists {
@@ -134,7 +136,10 @@ impl RevocationLists {
             let names = match &ca.manager {
                 _ if ca.is_shared || ca.adopted_after.is_some() => continue,
                 _ if ca.is_frozen => &mut without.removed,
-                Some(manager) if is_away(manager) || waits_for_token(ca) => &mut without.away,
+                Some(manager) if is_away(manager) || waits_for_token(ca) => {
+                    without.waiting.push(ca.key_hash);
+                    &mut without.away
+                }
                 _ => continue,
             };
             names.extend(Some(signer_of(ca)).filter(|name| !names.contains(name)));

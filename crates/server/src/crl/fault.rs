@@ -42,11 +42,8 @@ impl RevocationLists {
             _ if catalogue.is_offline_root(&ca.key_hash) => {
                 "let the root sign a new one: certus cluster root bring-online FILE --data-dir DIR".to_owned()
             }
-            Some(manager) if ca.is_frozen => {
-                format!(
-                    "no key is left to sign a new CRL. Renew the certificates of this intermediate CA, or distrust it, which has further effects: certus manager remove {} --compromised --dry-run",
-                    manager.id
-                )
+            Some(_) if ca.is_frozen => {
+                "no key is left to sign a new CRL: renew the certificates of this intermediate CA".to_owned()
             }
             Some(manager) if !ca.is_shared => {
                 format!("{} replaces it by itself: check that it runs with the right time", manager.id)

@@ -71,7 +71,8 @@ impl RevocationLists {
         let statuses = statuses.map_err(|error| error.explain())?;
         // A revocation is final, so reporting it needs no contact with a majority.
         let is_final = statuses.iter().all(|status| matches!(status, OcspStatus::Revoked { .. }));
-        let known_at = if is_final { Some(now) } else { contact.known_at(now) };
+        let confirmed_at = || contact.known_at(now).filter(|_| self.require_complete(&catalogue).is_ok());
+        let known_at = if is_final { Some(now) } else { confirmed_at() };
         let times =
             times(known_at, now).filter(|_| certificate.not_after > now).ok_or(OcspFailure::TryLater)?;
         let responder = OcspResponder { certificate: &certificate.der, key };

@@ -90,11 +90,16 @@ impl RevocationLists {
     }
 
     /// Returns true if an issuer has not certified the current key, or that certificate is past half its
-    /// lifetime.
+    /// lifetime. The CRL of an issuer that is no longer shared must not outlast that certificate.
     pub(super) fn lacks_responder(&self, catalogue: &Catalogue, ca: &ListingCa, now: UnixTime) -> bool {
         let is_good = |one: &Certificate| {
             let is_young = now.secs_since(one.not_before) < one.not_after.secs_since(now);
-            let lasts = is_young || one.not_after >= ca.certificate.not_after;
+            let is_too_short = !catalogue.shares_keys_of(ca)
+                && self
+                    .store
+                    .list(&ca.key_hash)
+                    .is_some_and(|list| Some(one.not_after) < list.long.next_update);
+            let lasts = (is_young && !is_too_short) || one.not_after >= ca.certificate.not_after;
             lasts && one.not_before <= now && one.public_key == *catalogue.responder_keys.current()
         };
         !ca.is_root && !self.store.responder(&ca.key_hash).is_some_and(|one| is_good(&one))

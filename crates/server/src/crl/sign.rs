@@ -19,7 +19,7 @@ use super::store::SignedList;
 use super::{RevocationLists, responder};
 use crate::issuing::error::MaintenanceError;
 use crate::keys::sealing::Purpose;
-use crate::keys::signing_root::SigningRoot;
+use crate::keys::signing_root::{SigningRoot, active_root};
 use crate::keys::{IssuingKey, KeysError};
 use crate::state::contact::Contact;
 
@@ -133,8 +133,8 @@ impl RevocationLists {
         }
         if !ca.is_root {
             // Every manager has the responder's key. A long certificate is only for issuers whose signer may be lost.
-            let is_shared = ca.for_services && issuing.key.in_memory().is_some();
-            let until = if is_shared { plans.short.next_update } else { plans.long.next_update };
+            let can_be_shared = catalogue.shares_keys_of(ca) && issuing.key.in_memory().is_some();
+            let until = if can_be_shared { plans.short.next_update } else { plans.long.next_update };
             let der = responder::certify(issuing, catalogue.responder_keys.current(), now, until)?;
             self.accept_responder(catalogue, &der);
         }
@@ -179,8 +179,8 @@ impl RevocationLists {
         let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
         let issuer = Issuer::from_der(&ca.certificate.der).map_err(KeysError::Issuer);
         let issuer = issuer.map_err(MaintenanceError::Keys)?;
+        let purpose = if ca.for_services { IssuerPurpose::Services } else { IssuerPurpose::Nodes };
         if !ca.is_root && !ca.is_shared {
-            let purpose = if ca.for_services { IssuerPurpose::Services } else { IssuerPurpose::Nodes };
             if !self.dir.has_issuer_key(purpose, &ca.key_hash) {
                 return Ok(None);
             }
@@ -190,26 +190,29 @@ impl RevocationLists {
         if !self.managers.state.replica.leads() {
             return Ok(None);
         }
-        if ca.is_shared || ca.adopted_after.is_some() {
-            let sealed = self.managers.state.read(|view| match ca.is_shared {
-                true => certus_ca::shared_key(view, &ca.key_hash),
-                false => Ok(certus_ca::adopted_issuer(view, &ca.key_hash)?.map(|record| record.key_sealed)),
-            });
-            let Some(sealed) = sealed.map_err(MaintenanceError::State)? else { return Ok(None) };
-            let purpose = if ca.is_shared { Purpose::ServiceIssuerKey } else { Purpose::AdoptedKey };
-            let key = cluster_key.open(purpose, &cluster.name, &ca.key_hash, &sealed);
+        if ca.adopted_after.is_some() {
+            let record = self.managers.state.read(|view| certus_ca::adopted_issuer(view, &ca.key_hash));
+            let Some(record) = record.map_err(MaintenanceError::State)? else { return Ok(None) };
+            let key = cluster_key.open(Purpose::AdoptedKey, &cluster.name, &ca.key_hash, &record.key_sealed);
             let key = key
                 .map_err(KeysError::Seal)
                 .and_then(|key| CaKey::from_document(&key).map_err(KeysError::Explained));
             return Ok(Some(IssuingKey { issuer, key: key.map_err(MaintenanceError::Keys)?.into() }));
         }
-        let read = self.managers.state.read(|view| {
-            let rotation = certus_ca::root_rotation(view)?;
-            let data_key = rotation.map_or(ca.key_hash, |rotation| rotation.data_key);
-            Ok(certus_ca::root(view, &ca.key_hash)?.map(|record| SigningRoot::new(record, data_key)))
+        let key = self.managers.state.read(|view| {
+            let Some(signing) = active_root(view)? else { return Ok(None) };
+            if ca.is_shared {
+                let sealed = certus_ca::shared_key(view, &ca.key_hash)?;
+                return Ok(sealed.map(|sealed| {
+                    self.dir.open_shared_key(purpose, &cluster.name, &signing, &ca.key_hash, &sealed)
+                }));
+            }
+            let root =
+                certus_ca::root(view, &ca.key_hash)?.map(|record| SigningRoot::new(record, signing.data_key));
+            Ok(root.map(|root| self.dir.root_key(&cluster.name, &cluster_key, &root)))
         });
-        let Some(root) = read.map_err(MaintenanceError::State)? else { return Ok(None) };
-        match self.dir.root_key(&cluster.name, &cluster_key, &root) {
+        let Some(key) = key.map_err(MaintenanceError::State)? else { return Ok(None) };
+        match key {
             Ok(key) => Ok(Some(IssuingKey { issuer, key })),
             // The root's last CRL is valid until the root expires.
             Err(KeysError::RootOffline { .. } | KeysError::RootNotHere { .. }) => Ok(None),

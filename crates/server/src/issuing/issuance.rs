@@ -22,6 +22,9 @@ use crate::state::replicated_state::{ReplicatedState, StateError};
 /// each of its certificates gets one record an hour. The total bounds what a thief of many old certificates
 /// can write (I6).
 const COPIES_RECORDED: LineLimits = LineLimits { per_key: 1, total: 100, period: Duration::from_secs(3600) };
+/// How long a call waits for an issuer that is being replaced. Its client waits ten seconds.
+pub(crate) const REPLACED_WITHIN: Duration = Duration::from_secs(4);
+pub(super) const REPLACED_CHECK: Duration = Duration::from_millis(20);
 
 /// Signs with this manager's current issuer.
 pub(crate) struct Issuance {
@@ -41,6 +44,21 @@ impl Issuance {
         self.key.read().clone()
     }
 
+    /// Returns true if the cluster no longer accepts the current issuer.
+    pub(crate) fn has_ended(&self) -> bool {
+        let record = self.state.read(|view| certus_ca::issuer(view, &self.key().issuer.key_hash()));
+        record.is_ok_and(|record| record.is_some_and(|record| !record.active))
+    }
+
+    /// Returns the current issuer, after a short wait if it has ended. All nodes renew at that moment.
+    async fn accepted_key(&self) -> Arc<IssuingKey> {
+        let until = Instant::now() + REPLACED_WITHIN;
+        while self.has_ended() && Instant::now() < until {
+            tokio::time::sleep(REPLACED_CHECK).await;
+        }
+        self.key()
+    }
+
     /// Replaces the current issuer.
     pub(crate) fn replace_key(&self, key: IssuingKey) {
         *self.key.write() = Arc::new(key);
@@ -53,18 +71,22 @@ impl Issuance {
         let planned_at = self.state.now();
         let plan = self.state.plan(|view| certus_ca::plan_join(view, planned_at, &request)).await?;
         let admit = |der| Command::Admit { request, planned_at, der };
-        self.issue(plan, None, admit).await
+        self.issue(plan, None, None, admit).await
     }
 
-    /// Renews a node's certificate in the same way.
-    pub(crate) async fn renew(&self, request: RenewRequest) -> Result<Vec<Vec<u8>>, IssueError> {
+    /// Renews a node's certificate in the same way: with `issuing`, or else with the current issuer.
+    pub(crate) async fn renew(
+        &self,
+        request: RenewRequest,
+        issuing: Option<Arc<IssuingKey>>,
+    ) -> Result<Vec<Vec<u8>>, IssueError> {
         self.state.check_clock()?;
         let planned_at = self.state.now();
         let from = request.from;
         let plan = self.state.plan(|view| certus_ca::plan_renew(view, planned_at, &request)).await;
         let renew = |der| Command::Renew { request, planned_at, der };
         match plan.map_err(IssueError::State) {
-            Ok(plan) => self.issue(plan, Some(from), renew).await,
+            Ok(plan) => self.issue(plan, Some(from), issuing, renew).await,
             Err(refused) => {
                 if refused.is_by_copy() && self.copies.allow_key(from, Instant::now()).is_some() {
                     // Propose the refused command, so that the audit log records it. That needs no
@@ -85,7 +107,7 @@ impl Issuance {
         plan: IssueDecision,
         by: &SpiffeId,
     ) -> Result<Vec<Vec<u8>>, IssueError> {
-        self.issue(plan, request.from, |der| {
+        self.issue(plan, request.from, None, |der| {
             LifeCycleCommand::AdmitByRule { request, planned_at, der, by: by.clone() }.into()
         })
         .await
@@ -108,13 +130,17 @@ impl Issuance {
         &self,
         admission: IssueDecision,
         renewed: Option<CertId>,
+        issuing: Option<Arc<IssuingKey>>,
         command: impl FnOnce(Vec<u8>) -> Command,
     ) -> Result<Vec<Vec<u8>>, IssueError> {
         let plan: LeafPlan = match admission {
             IssueDecision::Existing { der } => return self.chain_of(der),
             IssueDecision::New(plan) => plan,
         };
-        let issuing = self.key();
+        let issuing = match issuing {
+            Some(issuing) => issuing,
+            None => self.accepted_key().await,
+        };
         // Managers call no other program, and must be able to renew before any worker can report.
         if plan.identity.role != Role::Manager {
             self.gate.require(issuing.issuer.certificate()).await?;

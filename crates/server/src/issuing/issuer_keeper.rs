@@ -12,10 +12,11 @@ use certus_ca::{
 };
 use certus_pki::issue::IssueError;
 use certus_pki::{
-    CaPlan, Certificate, Explain, Feature, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Sha256, SpiffeId,
-    Subject, UnixTime, Validity,
+    CaPlan, Certificate, Explain, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Sha256, SpiffeId, Subject,
+    UnixTime, Validity,
 };
 use tokio::sync::{Mutex, MutexGuard};
+use tracing::warn;
 
 use crate::issuing::error::MaintenanceError;
 use crate::issuing::list_gate::{ListGate, Meanwhile};
@@ -31,6 +32,8 @@ const HANDOVER_MARGIN: Lifetime = Lifetime::from_minutes(1);
 pub(super) const CLOCK_CHECK: Duration = Duration::from_secs(1);
 /// How often an issuer is tried again while a PKCS#11 token fails.
 const TOKEN_CHECK: Duration = Duration::from_secs(2);
+/// The pause after a key could not be shared.
+const SHARE_AGAIN: Duration = Duration::from_secs(1);
 
 /// The steps that keep this manager's issuer for one purpose.
 pub(crate) struct IssuerKeeper {
@@ -168,19 +171,52 @@ impl IssuerKeeper {
         }
     }
 
-    /// Puts the key of an issuer for services into the log, unless it is in a token, or a manager does not know the command.
-    pub(super) async fn share_key(&self, issuer: &Sha256) -> Result<(), MaintenanceError> {
-        let (state, by) = (&self.managers.state, self.managers.own.clone());
-        let is_due = state.read(|view| {
-            Ok(certus_ca::uses(view, Feature::SafeDefaults)?
-                && certus_ca::shared_key(view, issuer)?.is_none())
-        });
-        if is_due.map_err(MaintenanceError::State)?
-            && let Some(key_sealed) =
-                self.dir.sealed_service_key(&by.cluster, issuer).map_err(MaintenanceError::Keys)?
-        {
-            let command = LifeCycleCommand::ShareIssuerKey { issuer: *issuer, key_sealed, by };
-            state.propose(&command.into()).await.map_err(MaintenanceError::State)?;
+    /// Shares the keys of this manager's issuers as soon as the rules allow it; runs until the manager stops.
+    pub(crate) async fn keep_shared(&self) {
+        let mut failures = 0_u32;
+        loop {
+            let before = self.keys_to_share().ok();
+            let shared = {
+                let _one_at_a_time = self.lock().await;
+                self.share_keys().await
+            };
+            if let Err(error) = shared {
+                failures += 1;
+                // A manager that starts has no leader yet.
+                if failures > 1 && failures.is_power_of_two() {
+                    warn!(explanation = %error.explain(), failures, "the key of an intermediate CA could not be shared");
+                }
+                tokio::time::sleep(SHARE_AGAIN).await;
+            } else {
+                failures = 0;
+                self.managers.state.until(|| self.keys_to_share().ok() != before).await;
+            }
+        }
+    }
+
+    fn keys_to_share(&self) -> Result<Vec<Sha256>, StateError> {
+        let state = &self.managers.state;
+        let all = state.read(|view| certus_ca::keys_to_share(view, &self.managers.own, state.now()))?;
+        Ok(all.iter().filter(|issuer| issuer.purpose == self.purpose).map(|issuer| issuer.key_hash).collect())
+    }
+
+    /// Puts the keys that are due into the log. The caller holds the lock.
+    async fn share_keys(&self) -> Result<(), MaintenanceError> {
+        // The manager's own certificate is about to move to the next issuer.
+        let next = self.dir.next_issuer().map_err(MaintenanceError::Keys)?.map(|next| next.key_hash());
+        let due = self.keys_to_share().map_err(MaintenanceError::State)?;
+        for issuer in due.into_iter().filter(|issuer| Some(*issuer) != next) {
+            let (cluster, root) = self.signing_root()?;
+            let sealed = self.dir.seal_shared_key(self.purpose, &cluster.name, &root, &issuer);
+            let Some(key_sealed) = sealed.map_err(MaintenanceError::Keys)? else { continue };
+            let beside = (self.purpose == IssuerPurpose::Nodes).then(|| Sha256::of(&root.key_sealed));
+            let by = self.managers.own.clone();
+            // After a start, the tables may lack the entry that has shared it.
+            self.catch_up().await?;
+            if self.keys_to_share().map_err(MaintenanceError::State)?.contains(&issuer) {
+                let command = LifeCycleCommand::ShareIssuerKey { issuer, key_sealed, beside, by };
+                self.managers.state.propose(&command.into()).await.map_err(MaintenanceError::State)?;
+            }
         }
         Ok(())
     }
@@ -200,8 +236,8 @@ impl IssuerKeeper {
         match (self.purpose, self.managers.state.propose(&command).await?) {
             (IssuerPurpose::Nodes, Reply::IssuerAdded { revision, .. }) => Ok(Some(revision)),
             (IssuerPurpose::Services, Reply::Service(_)) => {
-                // Before it signs anything. The regular check repeats a failed attempt, and reports it.
-                let _ = self.share_key(&issuer.key_hash()).await;
+                // Before it signs anything. `keep_shared` repeats a failed attempt, and reports it.
+                let _ = self.share_keys().await;
                 Ok(None)
             }
             _ => Err(StateError::Mismatched { request: "new issuer" }),
@@ -285,11 +321,6 @@ pub(crate) fn validity_under(root: &SigningRoot, from: UnixTime, lifetime: Lifet
     let mut validity = Validity::starting(from, lifetime);
     validity.not_after = validity.not_after.min(root.not_after);
     validity
-}
-
-/// Returns false for an issuer that was signed ahead, and so has no certificates.
-pub(crate) fn has_begun(issuer: &IssuerView, now: UnixTime) -> bool {
-    Certificate::from_der(&issuer.der).is_ok_and(|ca| ca.not_before <= now)
 }
 
 /// Returns true if the authority key identifier of `issuer` names `root`.

@@ -1,23 +1,26 @@
 //! Schedules a manager's issuers for nodes: the current one signs, and the next one is signed ahead while the
 //! root is online.
 //!
-//! The next issuer starts when the current issuer is due for replacement. Its key is generated and sealed
-//! here, and every bundle contains it long before it signs. So issuing continues for another issuer lifetime
+//! The next issuer takes over when the current issuer is due for replacement. Its key is generated and sealed
+//! here, and every bundle contains it long before. So issuing continues for another issuer lifetime
 //! without a root. Both issuers are replaced if the cluster's URL or key type changes, or the
 //! place of this manager's keys.
+//!
+//! Until it takes over, the next issuer signs only this manager's own certificate, and its key is not shared. So the
+//! managers still authenticate each other, and nodes know them, after a compromise has ended the shared issuers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use certus_ca::{ClusterState, IssuerPurpose};
+use certus_ca::{ClusterState, IssuerPurpose, IssuerState, IssuerView};
 use certus_pki::diagnostic::Explain;
 use certus_pki::{Certificate, Epoch, Issuer, PublicUrl, Sha256, UnixTime, Validity};
 use certus_runtime::renewal_schedule::{retry_after, time_until};
 use tracing::{info, warn};
 
 use crate::issuing::error::MaintenanceError;
-use crate::issuing::issuance::Issuance;
+use crate::issuing::issuance::{Issuance, REPLACED_CHECK, REPLACED_WITHIN};
 use crate::issuing::issuer_keeper::{IssuerKeeper, IssuerPlan, RootSigner, is_signed_by, validity_under};
 use crate::issuing::trust_updates::TrustUpdates;
 use crate::keys::signing_root::SigningRoot;
@@ -28,9 +31,6 @@ use crate::state::replicated_state::StateError;
 
 /// The longest wait for all connected nodes to learn of a new issuer. After it, the issuer signs anyway.
 const ISSUER_KNOWN_WITHIN: Duration = Duration::from_secs(30);
-/// How long a command waits for the issuer that a new setting needs. Its client waits ten seconds.
-pub(crate) const REPLACED_WITHIN: Duration = Duration::from_secs(4);
-const REPLACED_CHECK: Duration = Duration::from_millis(20);
 
 /// Replaces this manager's issuer in time.
 pub(crate) struct Issuers {
@@ -56,7 +56,33 @@ impl Issuers {
             warn!(explanation = %error.explain(), failures, "the next intermediate CA could not be made");
             retry_after(failures, Some(self.current_not_after()), state.now(), 0)
         };
-        self.keeper.run(check, || self.is_from_future(state.now()), on_failure).await;
+        self.keeper
+            .run(check, || self.is_from_future(state.now()) || self.issuance.has_ended(), on_failure)
+            .await;
+    }
+
+    /// Returns the issuer of this manager's own certificate: the next issuer if it can sign, and otherwise the current one.
+    pub(crate) fn for_own_certificate(&self) -> Result<Arc<IssuingKey>, MaintenanceError> {
+        let (cluster, root) = self.signing_root()?;
+        Ok(match self.signed_ahead(&cluster, &root, self.managers.state.now())? {
+            Some(next) => Arc::new(next),
+            None => self.issuance.key(),
+        })
+    }
+
+    /// Returns true if this manager's own certificate can stay with `issuer`: it is the next issuer, or else any of this
+    /// manager's. So no other manager's removal affects it.
+    pub(crate) fn suits_own_certificate(&self, issuer: &Sha256) -> Result<bool, MaintenanceError> {
+        let ((cluster, root), now) = (self.signing_root()?, self.managers.state.now());
+        if let Some(next) = self.signed_ahead(&cluster, &root, now)? {
+            return Ok(next.issuer.key_hash() == *issuer);
+        }
+        let is_own = |one: &IssuerView| {
+            one.state == IssuerState::Signing && one.manager.as_ref() == Some(&self.managers.own)
+        };
+        let recorded = self.keeper.recorded(now).map_err(MaintenanceError::State)?;
+        Ok(self.issuance.key().issuer.key_hash() == *issuer
+            || recorded.iter().any(|one| one.key_hash == *issuer && is_own(one)))
     }
 
     /// Returns true if the current issuer is not valid yet: it took over while the clocks were ahead.
@@ -104,21 +130,21 @@ impl Issuers {
         }
         let (cluster, root) = self.signing_root()?;
         let due = issuer_due(&self.issuance.key().issuer, &cluster);
-        // It seemed to have expired while the clocks were ahead.
-        let has_ended = self.is_active(&self.issuance.key().issuer)? == Some(false);
+        // It was distrusted, or seemed to have expired while the clocks were ahead.
+        let has_ended = self.issuance.has_ended();
         if now < due && !self.is_from_future(now) && !has_ended && !self.needs_new_settings() {
             self.is_held_back.store(false, Ordering::Relaxed);
             return Ok(due);
         }
         self.keeper.confirm_clock().await?;
         let issuing = match self.signed_ahead(&cluster, &root, now)? {
+            _ if has_ended && now < due && !self.is_from_future(now) && !root.is_offline() => {
+                self.create_substitute(&cluster, &root, now).await?
+            }
             Some(next) => {
                 // After a crash, the bundle of a starting manager lacks what it has replayed from the log.
                 self.trust.apply()?;
-                let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
-                let issuing =
-                    self.dir.issuing_key_of(IssuerPurpose::Nodes, &cluster.name, &cluster_key, next);
-                issuing.map_err(MaintenanceError::Keys)?
+                next
             }
             None => self.create_current(&cluster, &root, now).await?,
         };
@@ -141,10 +167,9 @@ impl Issuers {
         let (cluster, root) = self.signing_root()?;
         let next = self.dir.next_issuer().map_err(MaintenanceError::Keys)?;
         if let Some(next) = next.filter(|next| next.certificate().not_after > now) {
-            // A longer lifetime of certificates makes the current issuer due sooner.
-            let due = issuer_due(&self.issuance.key().issuer, &cluster).max(now);
+            // In 0.1.0, the next issuer was not valid before it took over.
             let is_usable =
-                next.certificate().not_before <= due && self.is_current(next.certificate(), &cluster);
+                next.certificate().not_before <= now && self.is_current(next.certificate(), &cluster);
             return match self.is_active(&next)? {
                 Some(true) if is_usable => Ok(()),
                 // The next issuer was distrusted, or was signed for earlier settings.
@@ -171,14 +196,13 @@ impl Issuers {
             return Ok(());
         }
         self.keeper.confirm_clock().await?;
-        let next = match self.sign_new_issuer(cluster, root, from) {
+        let next = match self.sign_new_issuer(cluster, root, now, from) {
             // The current issuer already lives as long as the root.
             Err(MaintenanceError::RootExpires { .. }) => return Ok(()),
             made => made?,
         };
         self.store_and_record(cluster, &next).await?;
-        let certificate = next.issuer.certificate();
-        info!(not_before = %certificate.not_before, not_after = %certificate.not_after, "an intermediate CA was signed in advance");
+        info!(not_after = %next.issuer.certificate().not_after, "an intermediate CA was signed in advance");
         Ok(())
     }
 
@@ -188,14 +212,37 @@ impl Issuers {
         cluster: &ClusterState,
         root: &SigningRoot,
         now: UnixTime,
-    ) -> Result<Option<Issuer>, MaintenanceError> {
+    ) -> Result<Option<IssuingKey>, MaintenanceError> {
         let Some(next) = self.dir.next_issuer().map_err(MaintenanceError::Keys)? else { return Ok(None) };
         let certificate = next.certificate();
         // A leaf must expire before its issuer.
         let is_valid = certificate.not_before <= now
             && certificate.not_after >= now.plus(cluster.settings.leaf_lifetime)
             && (root.defers_issuers() || self.is_current(certificate, cluster));
-        Ok((is_valid && self.is_active(&next)? == Some(true)).then_some(next))
+        if !is_valid || self.is_active(&next)? != Some(true) {
+            return Ok(None);
+        }
+        let key = self.dir.issuer_key(IssuerPurpose::Nodes, &cluster.name, &next.key_hash());
+        Ok(Some(IssuingKey { issuer: next, key: key.map_err(MaintenanceError::Keys)? }))
+    }
+
+    /// Makes an issuer for the remaining time of one that was distrusted. The next issuer stays, because offline nodes know
+    /// this manager by it. Nothing waits for nodes or CRLs: the certificates that this issuer replaces are refused already.
+    async fn create_substitute(
+        &self,
+        cluster: &ClusterState,
+        root: &SigningRoot,
+        now: UnixTime,
+    ) -> Result<IssuingKey, MaintenanceError> {
+        let from = self.current_not_after().minus(cluster.settings.issuer_lifetime);
+        let issuing = self.sign_new_issuer(cluster, root, now, from)?;
+        self.dir
+            .write_unused_key(IssuerPurpose::Nodes, &cluster.name, &issuing)
+            .map_err(MaintenanceError::Keys)?;
+        self.record(cluster, &issuing.issuer).await.map_err(MaintenanceError::State)?;
+        self.trust.apply()?;
+        self.issuance.gate.let_pass(issuing.issuer.key_hash());
+        Ok(issuing)
     }
 
     /// Makes an issuer that signs from now on. Decrypts the root's key for this signature.
@@ -205,7 +252,7 @@ impl Issuers {
         root: &SigningRoot,
         now: UnixTime,
     ) -> Result<IssuingKey, MaintenanceError> {
-        let issuing = self.sign_new_issuer(cluster, root, now)?;
+        let issuing = self.sign_new_issuer(cluster, root, now, now)?;
         let epoch = self.store_and_record(cluster, &issuing).await?;
         // Update this manager's own bundle first: what the new issuer signs must verify against the bundle
         // that this manager sends.
@@ -218,18 +265,20 @@ impl Issuers {
         Ok(issuing)
     }
 
-    /// Generates a key, and signs an issuer over it with the root; valid from `from` on.
+    /// Generates a key, and signs an issuer over it with the root. It is valid from `now`, and its lifetime counts from `from`.
     fn sign_new_issuer(
         &self,
         cluster: &ClusterState,
         root: &SigningRoot,
+        now: UnixTime,
         from: UnixTime,
     ) -> Result<IssuingKey, MaintenanceError> {
         let current = self.current_not_after();
         let lifetime = cluster.settings.issuer_lifetime;
         if Validity::starting(from, lifetime).not_after > root.not_after {
             // Near the root's expiry, each new issuer would gain only seconds.
-            let is_outdated = !self.is_current(self.issuance.key().issuer.certificate(), cluster);
+            let is_outdated = !self.is_current(self.issuance.key().issuer.certificate(), cluster)
+                || self.issuance.has_ended();
             if root.not_after <= current.plus(cluster.settings.leaf_lifetime) && !is_outdated {
                 return Err(MaintenanceError::RootExpires { root: root.not_after, current });
             }
@@ -237,7 +286,8 @@ impl Issuers {
         let key_type = cluster.key_type().unwrap_or_else(|| self.issuance.key().key.public_key().key_type());
         let signer = RootSigner::open(&self.dir, cluster, root).map_err(MaintenanceError::Keys)?;
         let key = self.dir.new_issuer_key(key_type).map_err(MaintenanceError::Keys)?;
-        let validity = validity_under(root, from, lifetime);
+        let not_after = validity_under(root, from, lifetime).not_after;
+        let validity = Validity { not_after, ..Validity::starting(now, lifetime) };
         let plan = IssuerPlan::for_nodes(&self.managers.own, validity);
 
         let issuer = signer.sign(&plan, key.public_key()).map_err(MaintenanceError::Keys)?;

@@ -66,6 +66,11 @@ impl ListGate {
         Ok(self.has_passed(&key) || Box::pin(self.look(ca, meanwhile)).await?)
     }
 
+    /// Lets a CA be used without a wait.
+    pub(crate) fn let_pass(&self, key: Sha256) {
+        self.passed.lock().insert(key);
+    }
+
     fn has_passed(&self, key: &Sha256) -> bool {
         self.passed.lock().contains(key)
     }
@@ -110,7 +115,7 @@ impl ListGate {
             return Ok(false);
         }
         all.remove(&key);
-        self.passed.lock().insert(key);
+        self.let_pass(key);
         Ok(true)
     }
 

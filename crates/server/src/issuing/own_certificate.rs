@@ -95,7 +95,7 @@ impl OwnCertificate {
             };
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
-                () = self.until_expiry(&mut credentials, now) => {}
+                () = self.until_outdated(&mut credentials, now, failures == 0) => {}
                 () = self.requested.notified() => {
                     if let Err(failed) = self.renew_now().await {
                         warn!(explanation = %failed.explain(), "the requested renewal failed");
@@ -106,16 +106,24 @@ impl OwnCertificate {
     }
 
     /// Waits until the certificate has expired by a jump of the clock after `since`, or is expired under a new bundle. A
-    /// bundle can end the issuer, and follows each correction of the cluster's time.
-    async fn until_expiry(&self, credentials: &mut Credentials, since: UnixTime) {
+    /// bundle can end the issuer, and follows each correction of the cluster's time. With `follows_issuer`, a new issuer for
+    /// this certificate ends the wait too.
+    async fn until_outdated(&self, credentials: &mut Credentials, since: UnixTime, follows_issuer: bool) {
         let was_expired = self.is_expired(since);
         loop {
             // `self` has the publisher, so the channel stays open.
             let has_changed = tokio::time::timeout(CLOCK_CHECK, credentials.changed()).await.is_ok();
-            if (has_changed || !was_expired) && self.is_expired(self.managers.state.now()) {
+            let is_expired = (has_changed || !was_expired) && self.is_expired(self.managers.state.now());
+            if is_expired || (has_changed && follows_issuer && !self.has_right_issuer()) {
                 return;
             }
         }
+    }
+
+    /// Returns false if the certificate should move to another issuer.
+    fn has_right_issuer(&self) -> bool {
+        let own = self.publisher.current().identity().and_then(|own| issuer_of(own));
+        own.is_none_or(|own| self.issuers.suits_own_certificate(&own).unwrap_or(true))
     }
 
     /// Renews the certificate at once. Returns the new certificate.
@@ -139,13 +147,11 @@ impl OwnCertificate {
             return renewed;
         }
         let due = renewal_due(own.leaf(), jitter);
-        // The manager's own issuer signs it, so that the removal of another manager does not affect it.
-        let issuing = self.issuance.key();
-        let is_self_issued = own.leaf().authority_key_id == issuing.issuer.certificate().subject_key_id;
-        if now < due && is_self_issued {
+        if now < due && self.has_right_issuer() {
             return Ok(due);
         }
-        // After a restart, this certificate shows that the issuer need not wait again.
+        // After a restart, this certificate shows that the current issuer need not wait again.
+        let issuing = self.issuance.key();
         let passes = self.issuance.gate.passes(issuing.issuer.certificate(), Meanwhile::NothingSigns);
         if now < due && !passes.await.map_err(MaintenanceError::State)? {
             return Ok(now);
@@ -160,7 +166,10 @@ impl OwnCertificate {
         let from = CertId { issuer, serial: own.leaf().serial };
         let public_key = key.public_key().clone();
         let request = RenewRequest { node: self.managers.own.clone(), from, public_key };
-        let chain = self.issuance.renew(request).await.map_err(MaintenanceError::Issue)?;
+        let issuing = self.issuers.for_own_certificate()?;
+        let chain = self.issuance.renew(request, Some(issuing)).await.map_err(MaintenanceError::Issue)?;
+        // The issuer may be newer than this manager's bundle.
+        self.trust.apply()?;
         self.install(&key, &chain)
     }
 

@@ -41,7 +41,7 @@ pub(crate) struct ServiceIssuance {
     nodes: Arc<Issuance>,
     /// `None` until the cluster serves services, or until the root has signed it.
     key: RwLock<Option<Arc<IssuingKey>>>,
-    keeper: IssuerKeeper,
+    pub(crate) keeper: IssuerKeeper,
     /// By the DER of the issuer and of the signing root.
     parsed: Memo<[Vec<u8>; 2], issuer::Parsed, 1>,
     /// Notified when there is an issuer.

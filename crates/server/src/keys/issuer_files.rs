@@ -9,6 +9,7 @@ use certus_pki::{ClusterName, Issuer, Sha256};
 
 use super::sealing::{Purpose, SealingKey};
 use super::signing_key::SigningKey;
+use super::signing_root::SigningRoot;
 use super::{IssuingKey, KeysError, ManagerDir};
 
 /// The file names and the sealing purpose for the issuers of one purpose.
@@ -58,7 +59,7 @@ impl ManagerDir {
         let files = IssuerFiles::of(purpose);
         self.write_issuer_key(&files, cluster, cluster_key, issuing)?;
         self.put(files.certificate, &issuing.issuer.certificate().der)?;
-        if purpose == IssuerPurpose::Nodes {
+        if purpose == IssuerPurpose::Nodes && self.next_issuer()?.is_none() {
             self.forget(NEXT_ISSUER)?;
         }
         let current = issuing.issuer.key_hash();
@@ -76,13 +77,14 @@ impl ManagerDir {
         self.put(NEXT_ISSUER, &next.issuer.certificate().der)
     }
 
-    /// Stores the key of the next issuer for services. Its certificate is only on record.
-    pub(crate) fn write_next_service_key(
+    /// Stores the key of an issuer that does not sign yet, without its certificate.
+    pub(crate) fn write_unused_key(
         &self,
+        purpose: IssuerPurpose,
         cluster: &ClusterName,
         next: &IssuingKey,
     ) -> Result<(), KeysError> {
-        self.write_issuer_key(&IssuerFiles::of(IssuerPurpose::Services), cluster, &self.cluster_key()?, next)
+        self.write_issuer_key(&IssuerFiles::of(purpose), cluster, &self.cluster_key()?, next)
     }
 
     /// Returns true if a current issuer is stored. The issuer for services does not exist until the
@@ -148,23 +150,55 @@ impl ManagerDir {
         Ok(key.into())
     }
 
-    /// Returns the key of an issuer for services as this disk has it, sealed with the cluster key. Returns `None` for a key
-    /// that is not here, or is in a token.
-    pub(crate) fn sealed_service_key(
+    /// Seals the key of an issuer for the log. Returns `None` for a key that is not here, or is in a token.
+    pub(crate) fn seal_shared_key(
         &self,
+        purpose: IssuerPurpose,
         cluster: &ClusterName,
+        root: &SigningRoot,
         key_hash: &Sha256,
     ) -> Result<Option<Vec<u8>>, KeysError> {
-        let purpose = IssuerPurpose::Services;
-        if !self.has_issuer_key(purpose, key_hash)
-            || self.issuer_key(purpose, cluster, key_hash)?.in_memory().is_none()
-        {
+        if !self.has_issuer_key(purpose, key_hash) {
             return Ok(None);
         }
-        self.get(&IssuerFiles::of(purpose).key(key_hash)).map(|sealed| Some(sealed.to_vec()))
+        let key = self.issuer_key(purpose, cluster, key_hash)?;
+        if key.in_memory().is_none() {
+            return Ok(None);
+        }
+        let (sealed_as, document) = (IssuerFiles::of(purpose).sealed_as, key.to_document()?);
+        let sealed = self.sharing_key(purpose, cluster, root)?.seal(sealed_as, cluster, key_hash, &document);
+        sealed.map(Some).map_err(KeysError::Seal)
     }
 
-    /// Reads the certificate of the next issuer for nodes, if it was signed ahead and does not sign yet.
+    /// Opens the key of an issuer from the log.
+    pub(crate) fn open_shared_key(
+        &self,
+        purpose: IssuerPurpose,
+        cluster: &ClusterName,
+        root: &SigningRoot,
+        key_hash: &Sha256,
+        sealed: &[u8],
+    ) -> Result<SigningKey, KeysError> {
+        let sealed_as = IssuerFiles::of(purpose).sealed_as;
+        let document = self.sharing_key(purpose, cluster, root)?.open(sealed_as, cluster, key_hash, sealed);
+        Ok(CaKey::from_document(&document.map_err(KeysError::Seal)?).map_err(KeysError::Explained)?.into())
+    }
+
+    /// Returns the key that seals shared keys. For nodes that is the root data key, which managers lack while the root is
+    /// offline (I12).
+    fn sharing_key(
+        &self,
+        purpose: IssuerPurpose,
+        cluster: &ClusterName,
+        root: &SigningRoot,
+    ) -> Result<SealingKey, KeysError> {
+        match purpose {
+            IssuerPurpose::Services => self.cluster_key(),
+            IssuerPurpose::Nodes => self.current_data_key(cluster, root),
+        }
+    }
+
+    /// Reads the certificate of the next issuer for nodes, if it was signed ahead and has not taken over yet.
     pub(crate) fn next_issuer(&self) -> Result<Option<Issuer>, KeysError> {
         if !self.path.join(NEXT_ISSUER).exists() {
             return Ok(None);
@@ -189,13 +223,11 @@ impl ManagerDir {
         })
     }
 
-    /// Keeps an issuer that this manager has given up from signing certificates again. If it `has_begun`, it keeps its key
-    /// for its CRLs. A key in a token stays there anyway: after a restore, the original manager may still use it.
+    /// Keeps an issuer that this manager has given up from signing certificates again. It keeps its key for its CRLs.
     pub(crate) fn forget_abandoned_issuer(
         &self,
         purpose: IssuerPurpose,
         key_hash: &Sha256,
-        has_begun: bool,
     ) -> Result<(), KeysError> {
         let files = IssuerFiles::of(purpose);
         let certificate = if purpose == IssuerPurpose::Nodes { NEXT_ISSUER } else { files.certificate };
@@ -205,7 +237,7 @@ impl ManagerDir {
         {
             self.forget(certificate)?;
         }
-        if has_begun { Ok(()) } else { self.destroy(&files.key(key_hash)).map(drop) }
+        Ok(())
     }
 
     fn current_issuer(&self, purpose: IssuerPurpose) -> Result<Issuer, KeysError> {

@@ -100,6 +100,18 @@ impl ManagerDir {
         }
     }
 
+    /// Decrypts the root data key. Fails unless it opens the key of `root`: this disk may still have an earlier one.
+    pub(super) fn current_data_key(
+        &self,
+        cluster: &ClusterName,
+        root: &SigningRoot,
+    ) -> Result<SealingKey, KeysError> {
+        let opens =
+            |key: &SealingKey| key.open(Purpose::RootKey, cluster, &root.key_hash, &root.key_sealed).is_ok();
+        let key = self.root_data_key(cluster, &self.cluster_key()?, root).ok().filter(opens);
+        key.ok_or(KeysError::RootNotHere { root: root.key_hash })
+    }
+
     /// Decrypts the root data key. Fails if this disk has none.
     fn root_data_key(
         &self,

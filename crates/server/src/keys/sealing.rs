@@ -25,7 +25,7 @@ pub enum Purpose {
     RootDataKey,
     /// The root's private key, which is replicated.
     RootKey,
-    /// A manager's issuer key.
+    /// The key of a manager's issuer for nodes. The replicated copy is sealed with the root data key.
     IssuerKey,
     /// The cluster key, encrypted with a key derived from a passphrase.
     ClusterKey,

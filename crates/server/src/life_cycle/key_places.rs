@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use certus_ca::{IssuerPurpose, IssuerState, IssuerView, LifeCycleCommand};
+use certus_client::view::effects::revoke_intermediates;
 use certus_hsm::TokenKey;
 use certus_pki::{Diagnostic, Explain, error_code};
 use certus_wire::status::explanation_to_wire;
@@ -10,7 +11,6 @@ use certus_wire::v1;
 use tracing::{debug, error, info, warn};
 
 use crate::context::ManagerContext;
-use crate::issuing::issuer_keeper::has_begun;
 use crate::keys::IssuingKey;
 use crate::keys::signing_key::SigningKey;
 
@@ -86,18 +86,16 @@ fn too_slow(took: Duration, turned_away: usize) -> Option<Diagnostic> {
 
 /// Returns the fault that a revocation is in no list, because a former token is away.
 fn waits_for_former_token(context: &ManagerContext) -> Option<Diagnostic> {
-    let mut issuers = own_issuers(context, |issuer| !issuer.signs_lists).ok()?.into_iter();
-    let key = issuers.find_map(|(issuer, key)| {
-        key.location().filter(|_| context.revocation_lists.is_outdated(&issuer.key_hash))
-    })?;
+    let issuers = own_issuers(context, |issuer| !issuer.signs_lists).ok()?.into_iter();
+    let (issuers, keys): (Vec<_>, Vec<_>) = issuers
+        .filter(|(issuer, _)| context.revocation_lists.is_outdated(&issuer.key_hash))
+        .filter_map(|(issuer, key)| Some((issuer.key_hash, key.location()?)))
+        .unzip();
+    let key = keys.first()?;
     let message =
         "the CRL of a retiring intermediate CA lacks a revocation, because its PKCS#11 token is unreachable";
-    Some(Diagnostic::new(error_code::HARDWARE_UNAVAILABLE, message).fact("key", key).hint(format!(
-        "connect the token. If it is lost, applications that check only CRLs accept the certificate until it \
-         expires, or until another manager distrusts the intermediate CA: see certus manager remove {} \
-         --compromised --dry-run",
-        context.identity.id
-    )))
+    let hint = format!("connect the token. If it is lost, {}", revoke_intermediates(&issuers));
+    Some(Diagnostic::new(error_code::HARDWARE_UNAVAILABLE, message).fact("key", key).hint(hint))
 }
 
 /// Returns the places of this manager's keys. It does not wait for a token.
@@ -171,15 +169,12 @@ async fn abandon_misplaced(context: &ManagerContext) -> Result<bool, Diagnostic>
             is_done = false;
             continue;
         }
-        let has_begun = has_begun(&issuer, context.state.now());
         if issuer.state == IssuerState::Signing {
             // Its last list may be final.
             context.revocation_lists.settle().await;
-            abandon(context, &issuer, has_begun && key.in_own_token().is_none_or(|key| key.check().is_ok()))
-                .await?;
+            abandon(context, &issuer, key.in_own_token().is_none_or(|key| key.check().is_ok())).await?;
         }
-        dir.forget_abandoned_issuer(issuer.purpose, &issuer.key_hash, has_begun)
-            .map_err(|error| error.explain())?;
+        dir.forget_abandoned_issuer(issuer.purpose, &issuer.key_hash).map_err(|error| error.explain())?;
         info!(issuer = %issuer.key_hash.short(), key = key.location_text(), "an intermediate CA retires, because the keys of this manager have moved");
         if context
             .publisher

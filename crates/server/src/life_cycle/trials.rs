@@ -63,10 +63,11 @@ fn try_issuing(
         context.state.read(|view| certus_ca::all_issuers(view, now)).map_err(|error| error.explain())?;
     let signs_services =
         |one: &IssuerView| one.purpose == IssuerPurpose::Services && one.state == IssuerState::Signing;
+    let is_needed = || context.state.read(|view| certus_ca::serves_services(view)).unwrap_or(true);
     match context.services.key() {
         Some(key) => check_validity("applications", key.issuer.certificate(), cluster, root, now)?,
         // With the root's key it makes one at once.
-        None if root.is_offline() && issuers.iter().any(signs_services) => {
+        None if root.is_offline() && issuers.iter().any(signs_services) && is_needed() => {
             return Err(needs_root(
                 "it has no intermediate CA for applications, although other managers have one",
             ));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use certus_ca::IssuerPurpose;
 use certus_client::files::IdentityDir;
 use certus_os::files::installation;
-use certus_pki::SpiffeId;
+use certus_pki::{Issuer, SpiffeId};
 use certus_runtime::metrics::Metrics;
 use certus_runtime::pacer::Pacer;
 use certus_tls::Publisher;
@@ -128,10 +128,11 @@ impl Handles {
         });
 
         let issuer = issuing.issuer.certificate();
-        let has_signed = publisher
-            .current()
-            .identity()
-            .is_some_and(|own| own.leaf().authority_key_id == issuer.subject_key_id);
+        let next = dir.next_issuer().ok().flatten();
+        let has_signed = publisher.current().identity().is_some_and(|own| {
+            let mut issuers = next.iter().map(Issuer::certificate).chain([issuer]);
+            issuers.any(|issuer| own.leaf().authority_key_id == issuer.subject_key_id)
+        });
         let gate = Arc::new(ListGate::new(view.clone(), has_signed.then(|| issuer.key_hash())));
         let issuance = Arc::new(Issuance::new(state.clone(), gate.clone(), issuing));
         let issuers = Arc::new(Issuers {
@@ -158,7 +159,9 @@ impl Handles {
             renewing: tokio::sync::Mutex::default(),
         };
         let root_data_key = Arc::new(RootDataKey::new(managers.clone(), dir.clone()));
+        let services = Arc::new(ServiceIssuance::new(managers.clone(), dir.clone(), issuance.clone()));
         let offline_root = Arc::new(OfflineRoot {
+            services: services.clone(),
             managers: managers.clone(),
             dir: dir.clone(),
             data_key: root_data_key.clone(),
@@ -206,7 +209,7 @@ impl Handles {
             journal_seal: std::sync::OnceLock::new(),
             recovering: tokio::sync::Mutex::default(),
             former_managers: FormerManagers::new(managers.clone(), dir.clone()),
-            services: Arc::new(ServiceIssuance::new(managers.clone(), dir.clone(), issuance.clone())),
+            services,
             admission: crate::issuing::admission::Admission::new(state.clone(), dir.clone()),
             acme: std::sync::OnceLock::new(),
             public_port_fault: parking_lot::Mutex::default(),

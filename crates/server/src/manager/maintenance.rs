@@ -75,6 +75,8 @@ const AFTER_MIGRATION: &[Task] = &[
             context.services.keep().await;
         })
     },
+    |context| Box::pin(async move { context.issuers.keeper.keep_shared().await }),
+    |context| Box::pin(async move { context.services.keeper.keep_shared().await }),
     |context| Box::pin(async move { context.root_rotation.release_in_time().await }),
     |context| Box::pin(async move { crate::life_cycle::key_places::keep(&context).await }),
     |context| Box::pin(async move { crate::life_cycle::run(&context).await }),

@@ -80,6 +80,9 @@ async fn roots(State(context): Context, headers: HeaderMap) -> Response {
 }
 
 async fn all_crls(State(context): Context, headers: HeaderMap) -> Response {
+    if let Some(refusal) = refuse_incomplete(&context.revocation_lists) {
+        return refusal;
+    }
     match context.revocation_lists.all_lists() {
         Some(AllLists { tag, pem: Some(pem), .. }) => answer(&headers, &tag, "application/x-pem-file", pem),
         Some(_) => {
@@ -111,6 +114,9 @@ impl RevocationLists {
 /// Returns the short-lived CRL of a CA, or the long-lived one if no new short-lived CRL can be expected.
 async fn one_crl(State(context): Context, Path(name): Path<String>, headers: HeaderMap) -> Response {
     let lists = &context.revocation_lists;
+    if let Some(refusal) = refuse_incomplete(lists) {
+        return refusal;
+    }
     let Ok(catalogue) = lists.last_catalogue() else { return unavailable() };
     let list = ca_of_file_name(&catalogue, &name, ".crl").and_then(|ca| lists.store.list(&ca.key_hash));
     let Some(list) = list else { return not_found() };
@@ -169,6 +175,11 @@ fn ca_of_file_name<'a>(catalogue: &'a Catalogue, name: &str, extension: &str) ->
 
 fn key_id_of(ca: &ListingCa) -> String {
     ca.certificate.key_id().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn refuse_incomplete(lists: &RevocationLists) -> Option<Response> {
+    let why = lists.require_complete(&*lists.last_catalogue().ok()?).err()?;
+    Some((StatusCode::SERVICE_UNAVAILABLE, why.message + "\n").into_response())
 }
 
 fn not_found() -> Response {

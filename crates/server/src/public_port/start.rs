@@ -20,8 +20,6 @@ use crate::issuing::port_certificate::{PortCertificate, names_of};
 use crate::keys::{KeysError, ManagerDir};
 use crate::public_port_options::{PublicListen, PublicPortOptions};
 
-/// How often to check whether certificates point to the port.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How often a failed bind is retried. An attempt is one system call.
 const TRY_EVERY: Duration = Duration::from_secs(5);
 
@@ -66,16 +64,17 @@ pub(crate) async fn start(
     Ok(())
 }
 
-/// Waits until the port is needed: the manager has an issuer for services, or certificates point to the port.
+/// Waits until the port is needed: the cluster has applications or ACME clients, or certificates point to the port.
 async fn wait_until_needed(context: &ManagerContext) {
-    let named = async {
-        while !matches!(context.state.public_url(), Ok(Some(_))) {
-            tokio::time::sleep(CHECK_EVERY).await;
-        }
+    let state = &context.state;
+    let for_applications = async {
+        context.services.ready().await;
+        // Taking the root offline makes the issuers before anything needs them.
+        state.until(|| state.read(|view| certus_ca::serves_services(view)).unwrap_or(false)).await;
     };
     tokio::select! {
-        () = context.services.ready() => {}
-        () = named => {}
+        () = for_applications => {}
+        () = state.until(|| matches!(state.public_url(), Ok(Some(_)))) => {}
     }
 }
 

@@ -6,6 +6,7 @@
 
 pub(crate) mod routes;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,6 +22,7 @@ use tracing::warn;
 
 use crate::issuing::error::MaintenanceError;
 use crate::issuing::issuers::Issuers;
+use crate::issuing::services::ServiceIssuance;
 use crate::keys::ManagerDir;
 use crate::keys::sealing::SealingKey;
 use crate::keys::signing_key::SigningKey;
@@ -46,6 +48,7 @@ pub(crate) struct OfflineRoot {
     pub(crate) dir: ManagerDir,
     pub(crate) data_key: Arc<RootDataKey>,
     pub(crate) issuers: Arc<Issuers>,
+    pub(crate) services: Arc<ServiceIssuance>,
     pub(crate) lists: Arc<crate::crl::RevocationLists>,
     pub(crate) metrics: ManagerMetrics,
     /// Notified when the root's key can be used here again.
@@ -222,9 +225,13 @@ impl OfflineRoot {
         }
         self.require_ready(excepted).await?;
         self.issuers.sign_ahead(now).await.map_err(|error| error.explain())?;
+        if !record.is_offline() {
+            // The first application certificate must not need the root. The other managers follow by themselves.
+            self.services.ensure().await.map_err(|error| error.explain())?;
+        }
         let by = self.managers.own.clone();
         let command = Command::TakeRootOffline { root, by: by.clone() };
-        self.wait_for_issuers(&cluster, &record, &command).await?;
+        self.wait_for_issuers(&cluster, &record, &command, excepted).await?;
         self.lists.settle().await;
         if let Some(uri) = uri {
             let place = RootPlace { root, uri: uri.parse::<KeyUri>()?.location().to_string() };
@@ -248,6 +255,7 @@ impl OfflineRoot {
         cluster: &ClusterState,
         root: &SigningRoot,
         command: &Command,
+        excepted: &[NodeId],
     ) -> Result<(), Diagnostic> {
         let state = &self.managers.state;
         let (now, until) = (state.now(), Instant::now() + SIGNED_WITHIN);
@@ -257,7 +265,7 @@ impl OfflineRoot {
             Ok(is_finished && !root.is_offline() && certus_ca::decide(view, now, command)?.reply.is_err())
         };
         loop {
-            let ahead = self.require_issuers_ahead(cluster, root, now);
+            let ahead = self.require_issuers_ahead(cluster, root, now, excepted);
             let is_ready = ahead.is_ok() && !state.read(would_wait).map_err(|error| error.explain())?;
             if is_ready || Instant::now() >= until {
                 return ahead;
@@ -266,12 +274,13 @@ impl OfflineRoot {
         }
     }
 
-    /// Fails if a manager has no issuer that was signed ahead.
+    /// Fails if a manager has no issuer that was signed ahead, or a running one has none for services.
     fn require_issuers_ahead(
         &self,
         cluster: &ClusterState,
         root: &SigningRoot,
         now: UnixTime,
+        excepted: &[NodeId],
     ) -> Result<(), Diagnostic> {
         let ends = self
             .managers
@@ -282,12 +291,16 @@ impl OfflineRoot {
         let needed = now.plus(cluster.settings.issuer_lifetime);
         let needed = needed.min(root.not_after.minus(cluster.settings.leaf_lifetime));
         let lacking = ends.iter().filter(|(_, end)| end.is_none_or(|end| end < needed));
-        let lacking: Vec<String> = lacking.map(|(manager, _)| manager.to_string()).collect();
+        let mut lacking: BTreeSet<String> = lacking.map(|(manager, _)| manager.id.to_string()).collect();
+        let without_services = self.services.not_ready().map_err(|error| error.explain())?.into_iter();
+        lacking.extend(
+            without_services.filter(|id| !root.is_offline() && excepted.iter().all(|one| one.as_str() != id)),
+        );
         if lacking.is_empty() {
             return Ok(());
         }
         Err(Diagnostic::new(error_code::UNAVAILABLE, "not every manager has an intermediate CA that was signed in advance")
-            .compared("one for each manager", format!("none for {}", lacking.join(", ")))
+            .compared("one for each manager", format!("none for {}", Vec::from_iter(lacking).join(", ")))
             .hint("a running manager has its next intermediate CA signed within a minute: start the managers, then try again"))
     }
 

@@ -350,7 +350,7 @@ impl RootRotator {
             by,
         };
         for attempt in 1.. {
-            rotate.issuers = self.sign_issuers(new, &cluster).map_err(StateError::Explained)?;
+            rotate.issuers = self.sign_issuers(new, &cluster, compromised).map_err(StateError::Explained)?;
             match state.propose(&Command::RotateRoot(rotate.clone())).await {
                 Err(StateError::Refused(Refusal::PlanMismatch { .. })) if attempt < ATTEMPTS => {}
                 proposed => {

@@ -57,7 +57,7 @@ struct State {
     /// Nodes that disconnected or renewed during the last [`RECONNECTED_WITHIN`], oldest first.
     reconnecting: VecDeque<(Instant, SpiffeId)>,
     commits: BTreeMap<Epoch, Commit>,
-    /// Nodes of removed and stopped managers: their manager, and since when they are expected at another one.
+    /// Nodes of removed and stopped managers, and of distrusted issuers: their manager, and since when they are expected back.
     moving: BTreeMap<SpiffeId, (SpiffeId, Instant)>,
     /// When other managers last stopped in an orderly way. Their nodes were added to `moving` then.
     stopped: HashMap<SpiffeId, UnixTime>,
@@ -208,10 +208,12 @@ impl Presence {
         });
     }
 
-    /// Unregisters a node's stream. Does nothing if the node has a newer stream.
-    pub(crate) fn left(&self, node: &SpiffeId, stream: u64, at: UnixTime) {
+    /// Unregisters a node's stream. Does nothing if the node has a newer stream. `expected_by` is this manager if the node
+    /// has only left to renew.
+    pub(crate) fn left(&self, node: &SpiffeId, stream: u64, at: UnixTime, expected_by: Option<&SpiffeId>) {
         let mut state = self.lock();
         if state.is_current(node, stream) {
+            state.moving.extend(expected_by.map(|manager| (node.clone(), (manager.clone(), Instant::now()))));
             state.connected.remove(node);
             let gone = state.streams.remove(node);
             gone.into_iter().for_each(|gone| state.uncount_node_at(gone.enforced));

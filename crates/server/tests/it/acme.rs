@@ -282,7 +282,7 @@ async fn certificates_contain_the_public_address_once_it_is_set() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_token_needs_the_root() {
+async fn the_first_token_does_not_need_the_root() {
     let cluster = Cluster::start().await;
     let socket = admin_socket(&cluster.data_dir("m1"));
     let post = async |path: &str, body: String| {
@@ -292,26 +292,9 @@ async fn the_first_token_needs_the_root() {
     };
     let exported = post("/root/export", "pass".to_owned()).await;
     post("/root/take-offline", exported["root"].as_str().unwrap().to_owned()).await;
-    let request = || v1::CreateServiceTokenRequest {
-        sans: vec!["web.internal".to_owned()],
-        ttl_secs: 3600,
-        uses: 1,
-        proven: true,
-        ..Default::default()
-    };
-    let created =
-        cluster.operator().api().cluster(async |mut c| c.create_service_token(request()).await).await;
-    let refused = created.unwrap_err().explain();
-    assert_eq!(refused.code, error_code::ROOT_OFFLINE, "{refused}");
-    assert!(refused.hint.is_some_and(|hint| hint.contains("certus cluster root bring-online")));
-
-    post("/root/bring-online", format!("pass\n{}", exported["key"].as_str().unwrap())).await;
     let token = service_token(&cluster, &["web.internal"], true).await;
-    // With an issuer, the root is not needed for certificates and further tokens.
-    post("/root/take-offline", exported["root"].as_str().unwrap().to_owned()).await;
     let account = Http::new(&cluster, &[cluster.manager()]).account(&token).await.unwrap();
     obtain(&account, "web.internal").await.unwrap();
-    service_token(&cluster, &["web.internal"], true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

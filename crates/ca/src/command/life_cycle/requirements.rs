@@ -41,9 +41,9 @@ impl LifeCycleCommand {
             | LifeCycleCommand::BeginDrill { .. } => Some(Feature::Journal),
             LifeCycleCommand::SetTimeBack { .. } => Some(Feature::TimeCorrection),
             LifeCycleCommand::EndStep { .. } | LifeCycleCommand::DoubtRoot { .. } => Some(Feature::Checklist),
-            LifeCycleCommand::ConfirmRenewal { .. } | LifeCycleCommand::ShareIssuerKey { .. } => {
-                Some(Feature::SafeDefaults)
-            }
+            LifeCycleCommand::ConfirmRenewal { .. }
+            | LifeCycleCommand::ShareIssuerKey { .. }
+            | LifeCycleCommand::DistrustIssuer { .. } => Some(Feature::SafeDefaults),
             LifeCycleCommand::HandOver { .. } => Some(Feature::HandOver),
             LifeCycleCommand::RecordLogin { .. }
             | LifeCycleCommand::RecordNameSource { .. }
@@ -107,6 +107,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::EndStep { by, .. }
             | LifeCycleCommand::ConfirmRenewal { by, .. }
             | LifeCycleCommand::ShareIssuerKey { by, .. }
+            | LifeCycleCommand::DistrustIssuer { by, .. }
             | LifeCycleCommand::FinishSoon { by, .. } => by,
         }
     }

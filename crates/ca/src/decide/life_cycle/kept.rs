@@ -70,12 +70,12 @@ pub(super) fn confirm(
     Ok(())
 }
 
-/// Distrusts issuers, also those that are not on record. Only a removal ends that of a present manager.
+/// Distrusts issuers, also those that are not on record. Only a removal ends the one that authenticates a manager.
 /// Returns true if one of them is not on record.
 pub(super) fn distrust(change_set: &mut ChangeSet<'_>, distrusted: &[IssuerRef]) -> Result<bool, Abort> {
     let kept = KeptTrust::default().with_distrusted(distrusted.to_vec());
     let kept = plan::unconfirmed(change_set.view, change_set.at, &kept)?;
-    // Nodes report only the issuers that sign node certificates. A thief of one has all keys of that manager,
+    // Nodes report only the issuers that sign node certificates. An attacker with one has all keys of that manager,
     // and the shared ones.
     let is_named =
         |issuer: &read::IssuerView| kept.distrusted.iter().any(|named| named.key_hash == issuer.key_hash);
@@ -83,7 +83,10 @@ pub(super) fn distrust(change_set: &mut ChangeSet<'_>, distrusted: &[IssuerRef])
     let mut members = BTreeSet::new();
     // A manager that has given up an issuer goes on with its later keys.
     let mut moved = BTreeSet::new();
-    for issuer in issuers.iter().filter(|issuer| is_named(issuer) && !issuer.is_shared) {
+    for issuer in issuers
+        .iter()
+        .filter(|issuer| is_named(issuer) && !issuer.was_shared && issuer.state != read::IssuerState::Signing)
+    {
         if change_set.view.get(Table::Meta, &key::abandoned_issuer(&issuer.key_hash))?.is_none() {
             members.extend(issuer.member);
         } else if issuer.purpose == read::IssuerPurpose::Nodes {

@@ -28,7 +28,10 @@ pub(super) fn rotation(world: &mut World, cross: bool) -> (Issuer, PrivateKey, R
     let signed = world.root.sign_ca(&plan, key.public_key(), serial, &world.root_key).unwrap();
     let (mut anew, now) = (Vec::new(), world.now);
     let is_live = |issuer: &crate::IssuerRecord| issuer.active && issuer.not_after >= now;
-    for issuer in issuers(&world.store).unwrap().into_iter().filter(is_live) {
+    let stays = |issuer: &crate::IssuerRecord| {
+        cross || crate::shared_key(&world.store, &issuer.key_hash).unwrap().is_none()
+    };
+    for issuer in Vec::from_iter(issuers(&world.store).unwrap().into_iter().filter(is_live).filter(stays)) {
         let issuer = Certificate::from_der(&issuer.der).unwrap();
         let plan = CaPlan::same_as(&issuer, &cluster(), new.certificate().not_after);
         let serial = world.serial();

@@ -6,7 +6,7 @@ use crate::decide::ChangeSet;
 use crate::plan::Abort;
 use crate::read::replay;
 use crate::read::{self, IssuerPurpose, IssuerView};
-use crate::record::{IssuerCert, IssuerEnd, IssuerRecord, ServiceIssuer};
+use crate::record::{IssuerCert, IssuerEnd, IssuerRecord, ServiceIssuer, SharedKey};
 use crate::store::Table;
 use crate::tables::key;
 
@@ -79,6 +79,17 @@ pub(in crate::decide) fn recover_issuer_certs(
     let known = read::issuer_certs(change_set.view, issuer, change_set.at)?;
     for cert in certs.iter().filter(|cert| !known.contains(cert)) {
         change_set.put(Table::Meta, key::issuer_cert(issuer, &cert.serial), cert);
+    }
+    Ok(())
+}
+
+/// Deletes the shared keys for nodes, because the managers destroy the root data key. The rows stay: older backups have
+/// these keys beside the root's.
+pub(in crate::decide) fn unshare_keys_for_nodes(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    for issuer in read::all_issuers(change_set.view, change_set.at)? {
+        if issuer.is_shared && issuer.purpose == IssuerPurpose::Nodes {
+            change_set.put(Table::Meta, key::shared_key(&issuer.key_hash), &SharedKey { sealed: Vec::new() });
+        }
     }
     Ok(())
 }

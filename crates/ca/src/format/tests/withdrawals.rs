@@ -129,8 +129,13 @@ fn the_encodings_have_not_changed() {
             LifeCycleCommand::ShareIssuerKey {
                 issuer: certus_pki::Sha256::of(b"issuer"),
                 key_sealed: b"sealed".to_vec(),
+                beside: Some(certus_pki::Sha256::of(b"root")),
                 by: operator(),
             },
+        ),
+        command(
+            "distrust-issuer",
+            LifeCycleCommand::DistrustIssuer { issuer: certus_pki::Sha256::of(b"issuer"), by: operator() },
         ),
         event("key-shared", LifeCycleEvent::IssuerKeyShared { issuer: certus_pki::Sha256::of(b"issuer") }),
         checked("shared-key-row", &crate::record::SharedKey { sealed: b"sealed".to_vec() }),

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::args::{AddBlock, BlockCommand, Party};
 use crate::context::Context;
 use crate::events::effects;
-use crate::events::enforcement::{EnforcementData, enforced, note_lists, wait_for_withdrawal};
+use crate::events::enforcement::{EnforcementData, enforced, exit_of, wait_for_withdrawal};
 use crate::output::format;
 use crate::output::terminal::{Exit, count, table};
 
@@ -137,15 +137,13 @@ async fn add(context: &Context, managers: &ManagerClient, args: &AddBlock) -> Re
         let more = enforced.unwrap_or_default() + &effects::lines(&report.effects);
         format!("blocked   {}   {revoked} revoked{more}", report.blocked)
     });
-    note_lists(context, &report.lists_behind, &report.lists_final);
     let is_address = matches!(target.kind, Some(block_target::Kind::Address(_)));
     if is_address
         || reply.effects.iter().all(|effect| effect.subject == "block" || effect.outcome == "unrecorded")
     {
         note_unknown(context, managers, &target, false).await;
     }
-    let is_pending = enforcement.is_some_and(|enforcement| !enforcement.pending.is_empty());
-    Ok(if is_pending { Exit::Problems } else { Exit::Done })
+    Ok(exit_of(enforcement.as_ref(), &report.effects))
 }
 
 /// Points to a typing error, because a block holds for a party that was never seen. Returns true if it did.

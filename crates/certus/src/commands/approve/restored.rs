@@ -85,7 +85,7 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     let returned = RestorePlan::of_reports(state.as_ref().map_or(&[], |state| &state.revoked))?;
     (plan.returned, plan.returned_issuers) = (returned.revocations, returned.distrusted);
     for issuer in &approve.distrust {
-        plan.distrust(issuer, state.as_ref().map_or(&[], |state| &state.unlisted))?;
+        plan.distrust(issuer)?;
     }
     match &approve.name {
         Some(name) => plan = plan.only(select(restored.certs, name, approve.key.as_deref())?)?,
@@ -228,12 +228,7 @@ fn plan_lines(plan: &RestorePlan, is_done: bool) -> Vec<String> {
         ));
     }
     for (issuer, nodes) in &plan.distrusted {
-        let why = match nodes.is_empty() {
-            true => "and the other intermediates of its manager. Nodes renew by themselves; reissue all \
-                other certificates that they signed"
-                .to_owned(),
-            false => reporters_text(nodes),
-        };
+        let why = reporters_text(nodes);
         lines.push(format!("{distrust} intermediate CA {}   {why}", issuer.key_hash.short()));
     }
     for cert in &plan.recorded {
@@ -250,14 +245,13 @@ fn plan_lines(plan: &RestorePlan, is_done: bool) -> Vec<String> {
         lines.push(format!("skipped   {}   {why}", format::short_node(&cert.node)));
     }
     for issuer in plan.accepted.keys() {
-        let digits = issuer.key_hash.to_string();
         lines.push(format!(
             "accepted  intermediate CA {} is newer than the backup: nodes accept it, but applications \
                  that check CRLs refuse it. If its manager was compromised: certus manager remove ID \
                  --compromised --unrecorded. To only distrust that manager's intermediates: certus approve \
                  --restored --distrust {}",
             issuer.key_hash.short(),
-            &digits[..16]
+            issuer.key_hash.prefix()
         ));
     }
     lines

@@ -15,7 +15,7 @@ use self::same_name::StillValid;
 use crate::args::{Revoke, Selection};
 use crate::context::Context;
 use crate::events::effects;
-use crate::events::enforcement::{EnforcementData, enforced, note_lists, serials, wait_for_withdrawal};
+use crate::events::enforcement::{EnforcementData, enforced, exit_of, serials, wait_for_withdrawal};
 use crate::files;
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
@@ -63,6 +63,9 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
     let mut object = revoke.object.clone().unwrap_or_else(|| selected(&revoke.selection));
     let mut all =
         selection.map(|selection| Event::RevokeAll(v1::RevokeAll { selection: Some(selection), reason }));
+    if let Some(id) = &revoke.intermediate {
+        (object, all) = (format!("intermediate CA {id}"), Some(Event::DistrustIssuer(id.clone())));
+    }
     if let Some(chain) = revoke.object.as_deref().map(chain_in_file).transpose()?.flatten() {
         object = chain[0].serial.to_string();
         let is_unknown = |error: &Diagnostic| {
@@ -106,7 +109,10 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
     let text = || {
         let what = reply.node.as_deref().map_or_else(|| object.clone(), format::short_node);
         let certs = count(serials.len() as u64, "certificate");
-        let mut text = format!("revoked   {what}   {certs}");
+        let mut text = match revoke.intermediate {
+            Some(_) => format!("revoked   {what}"),
+            None => format!("revoked   {what}   {certs}"),
+        };
         if !still_valid.is_empty() {
             text += &same_name::lines(&still_valid, now);
         }
@@ -139,11 +145,7 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
             context.next_command(&command)
         ));
     }
-    note_lists(context, &report.lists_behind, &report.lists_final);
-    let unfinished = enforcement.is_some_and(|enforcement| !enforcement.pending.is_empty());
-    // A node's peers enforce its revocation without a CRL.
-    let stays_valid = report.node.is_none() && !report.lists_final.is_empty();
-    Ok(if unfinished || stays_valid { Exit::Problems } else { Exit::Done })
+    Ok(exit_of(enforcement.as_ref(), &report.effects))
 }
 
 /// Returns the certificates in the file that `object` names, if it does. A file in the working directory must not take

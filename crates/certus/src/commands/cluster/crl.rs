@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use certus_client::view::effects::revoke_intermediates;
 use certus_pki::{Crl, Diagnostic, Explain, Sha256, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 
 use crate::args::ClusterCrl;
 use crate::context::Context;
-use crate::events::enforcement::final_list;
 use crate::files;
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
@@ -77,10 +77,16 @@ pub(crate) async fn run(context: &Context, args: &ClusterCrl) -> Result<Exit, Di
     if answer.incomplete.iter().any(|ca| ca.manager.is_empty() && !ca.retiring) {
         context
             .terminal
-            .note("the root's CRL lacks the latest revocations: the leader cannot use the root's key now");
+            .note("a CRL lacks the latest revocations: the managers have no leader, or the root's key is unavailable");
     }
-    for manager in &report.removed {
-        context.terminal.note(&final_list(manager));
+    let frozen = answer.incomplete.iter().filter(|ca| ca.retiring && !ca.missing);
+    let frozen = Vec::from_iter(frozen.filter_map(|ca| format::full_hash(&ca.ca)));
+    if !frozen.is_empty() {
+        context.terminal.note(&format!(
+            "a CRL of {} lacks a revocation, and its key is gone. To make applications refuse that certificate, {}",
+            report.removed.join(", "),
+            revoke_intermediates(&frozen)
+        ));
     }
     Ok(Exit::Done)
 }

@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::args::{Operators, OperatorsCommand, Party};
 use crate::commands::admit::block::note_unknown;
 use crate::context::Context;
+use crate::events::enforcement::exit_of;
 use crate::events::{effects, steps};
 use crate::output::format;
 use crate::output::terminal::{Exit, count, table};
@@ -118,7 +119,7 @@ async fn remove_person(
              cluster audit`, and run: certus cluster operators remove ID --compromised",
         );
     }
-    Ok(if is_unknown { Exit::Problems } else { Exit::Done })
+    Ok(if is_unknown { Exit::Problems } else { exit_of(None, &effects::of(&reply.effects)) })
 }
 
 /// Refuses to confirm an admin after a restore while another key calls with her id: it may have replaced the one on record.
@@ -199,7 +200,7 @@ async fn remove(
     } else {
         report_removal(context, "removed", node, &effects);
     }
-    Ok(Exit::Done)
+    Ok(exit_of(None, &effects::of(&effects)))
 }
 
 async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnostic> {

@@ -61,13 +61,16 @@ pub(crate) async fn run(context: &Context, rotate: RotateRoot) -> Result<Exit, D
         (.., true) => Step::Compromised,
         _ => Step::Begin,
     };
-    let managers = context.managers().await?;
+    let mut managers = context.managers().await?;
     let overlap_secs = rotate.overlap.secs();
     let mut request =
         v1::RotateRootRequest { step: step.into(), overlap_secs, ..v1::RotateRootRequest::default() };
     if step == Step::Compromised {
         // Name the compromised root, so that two operators who react to one theft do not rotate twice.
         request.replaces = managers.known_root().map(|root| root.as_bytes().to_vec()).unwrap_or_default();
+        // Afterwards, this user accepts the new root only from a manager whose issuer is in the saved bundle.
+        managers.connect_and_remember(context.home()?).await;
+        managers = context.managers().await?;
     }
     request.force = Some(rotate.force);
     request.root_key_type = rotate.root_key_type.unwrap_or_default();

@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::args::RemoveNode;
 use crate::context::Context;
 use crate::events::effects;
-use crate::events::enforcement::{EnforcementData, enforced, note_lists, serials, wait_for_withdrawal};
+use crate::events::enforcement::{EnforcementData, enforced, exit_of, serials, wait_for_withdrawal};
 use crate::output::format;
 use crate::output::terminal::{Exit, Terminal, count};
 
@@ -85,9 +85,7 @@ pub(crate) async fn run(context: &Context, remove: RemoveNode) -> Result<Exit, D
         }
         text + &effects::lines(&report.effects)
     });
-    note_lists(context, &report.lists_behind, &report.lists_final);
-    let unfinished = enforcement.is_some_and(|enforcement| !enforcement.pending.is_empty());
-    Ok(if unfinished { Exit::Problems } else { Exit::Done })
+    Ok(exit_of(enforcement.as_ref(), &report.effects))
 }
 
 /// Returns the identity of a node that a rule has admitted, and whose record was deleted after its expiry.

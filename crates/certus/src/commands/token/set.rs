@@ -10,13 +10,9 @@ use super::list;
 use crate::args::{OrDefault, SetToken, TokenTerms};
 use crate::context::Context;
 use crate::events::effects;
+use crate::events::enforcement::exit_of;
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
-
-const FINAL_LIST: &str = "some of these certificates are from a removed manager, whose CRL can no longer be \
-    updated: applications that check CRLs accept them until they expire. This command distrusts that \
-    manager's intermediate CAs (run it with --dry-run first, because it does much more): certus manager \
-    remove ID --compromised";
 
 pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagnostic> {
     let names = |names: &[TokenName]| names.iter().map(TokenName::to_string).collect();
@@ -56,15 +52,9 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
         ));
     }
     note_absent_workers(context, &managers, &set.remove_san).await?;
-    for effect in &token.effects {
-        let text = match &effect.outcome[..] {
-            "list_cannot_grow" => FINAL_LIST.to_owned(),
-            "unrecorded" => effects::lines(&effects::of(std::slice::from_ref(effect))),
-            _ => effect.text.clone(),
-        };
-        text.trim().lines().for_each(|line| context.terminal.note(line));
-    }
-    Ok(Exit::Done)
+    let effects = effects::of(&token.effects);
+    effects::lines(&effects).trim().lines().for_each(|line| context.terminal.note(line));
+    Ok(exit_of(None, &effects))
 }
 
 /// Names the workers that cannot renew now, and have one of the `removed` names. Revoking their certificates would lock

@@ -411,10 +411,14 @@ fn i10_a_distrusted_issuer_and_an_ended_root_stay_out_or_are_named() {
     let roots = || fs::read_to_string(world.path("tls/ca.crt")).unwrap().matches("BEGIN").count();
     until("the programs have both changes", || !accepts() && roots() == 1, || db.log());
     let manager = lose(&world, first, &[]);
+    // The compromise has made the operator and the worker renew.
+    world.line("cluster operators create --data-dir m1 --force").ok();
+    waiting(&world, &[("recorded", 1)]);
+    world.line("approve --restored --yes").ok();
     let is_back = || {
         assert!(!accepts() && roots() == 1, "{}", db.log());
         let status = world.line("cluster status").stdout;
-        state(&world, "db") == "ok" && !status.contains("retiring") && world.line("cluster crl").code == 0
+        state(&world, "db") == "ok" && !status.contains(" m2: ") && world.line("cluster crl").code == 0
     };
     until("the manager has both on record", is_back, || manager.log());
 

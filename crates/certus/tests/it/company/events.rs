@@ -66,7 +66,8 @@ fn the_companys_programs_accept_the_cluster_throughout_a_rotation() {
 
     let serial = world.line("cluster status --json").json()["company"]["serial"].as_str().unwrap().to_owned();
     assert!(world.line("cluster root rotate --compromised --yes").ok().stdout.contains(&serial));
-    assert!(state(&world) == "missing" && !OPENSSL.accepts(&world, at, "company.pem") && is_reached(here));
+    assert!(state(&world) == "missing" && !OPENSSL.accepts(&world, at, "company.pem"));
+    until("the nodes have renewed", || is_reached(here), String::new);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use test_requirements::has_program;
 
 use super::events::caller;
 use super::{CA, COMPLETE, company_accepts, have_signed, state, step};
+use crate::hardware;
 use crate::support::harness::{Daemon, World, is_reached, port, until};
 use crate::support::verifiers::{OPENSSL, worker};
 
@@ -111,11 +112,9 @@ fn i10_a_repeated_removal_keeps_out_the_signature_that_an_absent_worker_returns(
 
 #[test]
 fn i10_a_worker_delivers_nothing_below_a_stolen_root_that_a_restore_brings_back() {
-    if !has_program("openssl") {
-        return;
-    }
-    let world = World::new();
-    let manager = world.manager();
+    // An issuer in a token outlasts the compromise, and the worker keeps its certificate.
+    let Some(world) = hardware::with_tokens(&["safe"]) else { return };
+    let manager = hardware::managers::init(&world, &format!("--issuer-key {}", hardware::uri("safe", "m1")));
     world.token("token", &["--san", "a.example.org"]);
     world.write("a.yaml", "certificates: [{names: a.example.org, dir: tls}]");
     let line = "worker start --id a --config a.yaml";

@@ -187,7 +187,7 @@ fn the_last_good_files_stay_on_a_full_disk() {
 }
 
 #[test]
-fn with_an_offline_root_the_worker_says_so_and_is_ready() {
+fn the_first_certificate_is_delivered_although_the_root_is_offline() {
     let (world, _manager) = cluster();
     world.write_secret("pass", "a passphrase");
     let words =
@@ -196,7 +196,7 @@ fn with_an_offline_root_the_worker_says_so_and_is_ready() {
     configure(&world, "certificates: [{names: db.internal, dir: tls}]");
     let node = start(&world, world.command(&[]));
     node.ready(&world.path("w"));
-    wait_for_status(&world, &["db-1   tls: ", "bring-online"]);
+    until("it is delivered", || world.path("tls/tls.crt").exists(), || node.log());
 }
 
 #[test]

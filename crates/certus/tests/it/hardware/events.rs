@@ -2,6 +2,7 @@
 
 use super::managers::{has_issuers_in, init, issues_to_all, join, status};
 use super::{bring_back, private_keys, take_away, tool, uri, with_tokens};
+use crate::support::cluster::issuers::intermediate_of;
 use crate::support::harness::{World, ask, port, until};
 
 /// Returns true if OpenSSL accepts a certificate with the cluster's current roots and lists.
@@ -49,19 +50,20 @@ fn a_backup_is_restored_without_the_token_of_the_issuers() {
         .ok();
     let manager = world.start("m2", "manager start");
     has_issuers_in(&world, "token=new", 3, &manager);
-    issues_to_all(&world, "after");
     until(
         "the worker is back",
         || status(&world)["connected"].to_string().contains("worker/before"),
         || manager.log(),
     );
+    issues_to_all(&world, "after");
 
     // Nobody can list this revocation. Ending its issuer must leave the manager's new ones.
     world.line("approve --restored --yes").ok();
     let said = world.line("cert revoke before.example.org.crt");
     assert_eq!(said.code, 3, "no CRL can list it: {}", said.stderr);
-    assert!(said.stderr.contains("certus approve --restored --distrust m1"), "{}", said.stderr);
-    world.line("approve --restored --distrust m1 --yes").ok();
+    let remedy = format!("cert revoke --intermediate {}", intermediate_of(&world, "before.example.org.crt"));
+    assert!(said.stdout.contains(&remedy), "{}", said.stdout);
+    world.line(&remedy).ok();
     issues_to_all(&world, "last");
     assert!(!verifies(&world, "before.example.org.crt"));
 }

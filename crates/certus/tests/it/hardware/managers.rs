@@ -4,9 +4,10 @@ use serde_json::Value;
 use test_requirements::invariant;
 
 use super::{PIN, bring_back, private_keys, take_away, uri, with_tokens};
+use crate::support::cluster::issuers::intermediate_of;
 use crate::support::harness::{Daemon, World, ask, port, until};
 
-pub(super) fn init(world: &World, options: &str) -> Daemon {
+pub(crate) fn init(world: &World, options: &str) -> Daemon {
     world.start(
         "m1",
         &format!(
@@ -125,7 +126,11 @@ fn the_lists_of_a_former_token_stop_and_go_on_with_it() {
         };
         until("the status says that the token is away", is_frozen, || manager.log());
         let said = world.line(&format!("cert revoke {name}.example.org.crt"));
-        assert!((said.stdout + &said.stderr).contains("CRL cannot be updated"));
+        assert!(
+            said.code == 3 && said.stdout.contains("the key of their intermediate CA"),
+            "{}",
+            said.stdout
+        );
         let is_alerted = || status(&world)["keys"][0]["fault"].to_string().contains("lacks a revocation");
         until("the status has an alert", is_alerted, || manager.log());
         until("the manager serves", || ask(&world.path("m1"), "/ready").contains("200"), || manager.log());
@@ -156,18 +161,12 @@ fn i10_the_roots_list_ends_an_issuer_whose_token_is_lost() {
         issuers.iter().any(|key| key["purpose"] == "services" && key["lists_frozen"] == true)
     };
     until("the status says that the token is away", is_frozen, || manager.log());
-    let remedy = "manager remove m1 --compromised";
+    let remedy = &format!("cert revoke --intermediate {}", intermediate_of(&world, "a.example.org.crt"));
     let said = world.line("cert revoke a.example.org.crt");
     assert!((said.stdout + &said.stderr).contains(remedy));
     let names_remedy = || world.line("cluster status").stdout.contains(remedy);
     until("the alert has the remedy", names_remedy, || manager.log());
-    let alone = world.line(&format!("{remedy} --dry-run")).failed(1, "CT-2301").stderr;
-    assert!(alone.contains("If no other one runs, start one"), "{alone}");
-
-    let (second, address) = join(&world, "m2", "");
-    let has_voter = || world.line("manager list --json").json()["managers"][1]["voter"] == true;
-    until("the second manager votes", has_voter, || second.log());
-    world.line(&format!("{remedy} --yes --manager {address}")).ok();
+    world.line(remedy).ok();
     world.write("roots.pem", &world.line("cluster bundle").ok().stdout);
     let is_refused = || {
         world.write("lists.pem", &world.line("cluster crl").stdout);
@@ -175,7 +174,8 @@ fn i10_the_roots_list_ends_an_issuer_whose_token_is_lost() {
         let verify = format!("{issuer} | openssl verify -trusted roots.pem -CRLfile lists.pem -crl_check");
         world.shell(&verify).stderr.contains("certificate revoked")
     };
-    until("the root's list has the issuer", is_refused, || second.log());
+    until("the root's list has the issuer", is_refused, || manager.log());
+    issues_to_all(&world, "after");
 }
 
 #[test]

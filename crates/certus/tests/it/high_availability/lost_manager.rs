@@ -5,7 +5,6 @@ use test_requirements::has_program;
 
 use crate::support::cluster::Group;
 use crate::support::harness::{port, until};
-use crate::support::openssl::openssl;
 
 #[test]
 fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
@@ -87,9 +86,6 @@ fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
 /// The thief can forge what a refused worker returns, so its journal counts only with a new certificate.
 #[test]
 fn i10_a_worker_from_a_stolen_manager_returns_its_revocations_when_it_joins_again() {
-    if !has_program("openssl") {
-        return;
-    }
     let mut group = Group::of_one(&[]);
     let other = group.worker("web-1");
     assert_eq!(group.worker("stolen").end(), 0);
@@ -122,27 +118,20 @@ fn i10_a_worker_from_a_stolen_manager_returns_its_revocations_when_it_joins_agai
     group.start("m1");
     let world = &group.world;
     assert!(world.line("cluster status").stdout.contains(". lost-workers:"));
-    let is_accepted = || {
-        world.line("cluster bundle --output roots --force").ok();
-        world.line("cluster crl --output lists --force").ok();
-        let chain = "stolen/certs/worker-stolen/node.crt";
-        openssl(world, &format!("verify -CAfile roots -CRLfile lists -crl_check -untrusted {chain} {chain}"))
-            .0
-    };
+    let is_blocked = || world.line("block list").ok().stdout.contains("worker/stolen");
     let waiting = || world.line("approve --restored --dry-run").stdout;
     let refused = start_late(&group, &group.addresses(), "");
     until("the approval names the worker", || waiting().contains("block add worker/late"), waiting);
-    assert!(is_accepted());
+    assert!(!is_blocked());
     drop(refused);
 
     assert!(waiting().contains("certus token create --id late)"));
     world.token("again.token", &["--id", "late"]);
     let late = start_late(&group, &group.addresses(), "--token-file again.token");
-    until("the CRL has the revocation", || !is_accepted(), || late.log());
+    until("the revocation is back", is_blocked, || late.log());
     let files = IdentityDir::at(world.path("web-1/certs/worker-web-1"));
     let is_told = || files.load().unwrap().unwrap().bundle.revocations().len() > 0;
     until("the other worker has it", is_told, || other.log());
-    assert!(world.line("block list").ok().stdout.contains("worker/stolen"));
     assert!(!waiting().contains("worker/late"), "{}", waiting());
     world.line("approve --restored --yes").ok();
     let has_no_step = || !world.line("cluster status").stdout.contains(". approve:");

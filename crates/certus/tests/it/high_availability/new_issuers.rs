@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::support::cluster::Group;
 use crate::support::cluster::gateway::Gateway;
+use crate::support::cluster::issuers::take_root_offline;
 use crate::support::harness::{World, until};
 
 /// Starts one manager and an nginx whose reload fails while the file `broken` exists, and does nothing while `deaf` does.
@@ -166,7 +167,7 @@ fn the_list_of_the_next_issuer_for_services_is_published_weeks_ahead() {
 fn the_removal_of_an_absent_manager_names_the_revocations_that_it_has_not_listed() {
     let mut group = Group::of_three();
     let [m1, m2] = ["m1", "m2"].map(|id| format!("--manager {}", group.place(id).address));
-    // Only m2 has the key of its issuer for nodes.
+    take_root_offline(&group.world);
     let token = group.world.line("token create --role worker --id ann").ok().stdout;
     group.world.write_secret("ann.token", &token);
     assert_eq!(group.world.start("ann", &format!("worker start {m2} --token-file ann.token")).end(), 0);
@@ -175,7 +176,7 @@ fn the_removal_of_an_absent_manager_names_the_revocations_that_it_has_not_listed
     until("its list is copied", || lists().contains("issuer m2"), lists);
     group.kill("m2");
     let revoke = || group.world.line(&format!("{m1} cert revoke ann"));
-    until("it is revoked", || revoke().code == 0, || group.logs());
+    until("it is revoked", || revoke().stdout.starts_with("revoked"), || group.logs());
     let plan = || group.world.line(&format!("{m1} manager remove m2 --dry-run")).stdout;
     let named =
         format!("has not added them to its CRL ({})", issued["certificates"][0]["serial"].as_str().unwrap());

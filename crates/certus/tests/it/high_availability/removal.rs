@@ -6,6 +6,7 @@ use std::os::unix::net::UnixStream;
 use rustix::process::Signal;
 
 use crate::support::cluster::Group;
+use crate::support::cluster::issuers::take_root_offline;
 use crate::support::harness::Daemon;
 
 /// Returns the manager to which `worker` connected last.
@@ -160,18 +161,19 @@ fn a_revocation_names_the_signer_of_its_list_that_has_only_just_begun_to_hang() 
     let group = Group::of_three();
     let (signer, leader) = (group.place(&group.follower()), group.place(&group.leader()));
     let world = &group.world;
+    take_root_offline(world);
     world.write_secret("web.token", &world.line("token create --id web").ok().stdout);
     let start =
         ["worker", "start", "--token-file", "web.token", "--data-dir", "web", "--manager", &signer.address];
     world.daemon(&start).wait_for_log("watching the managers");
 
     signer.daemon.as_ref().unwrap().signal(Signal::STOP);
-    let said = world.run(&["--manager", &leader.address, "cert", "revoke", "web"]).ok();
+    let said = world.run(&["--manager", &leader.address, "cert", "revoke", "web"]);
+    assert_eq!(said.code, 3);
     assert!(
         said.stdout.contains("once it learns"),
         "its nodes still accept the certificate: {}",
         said.stdout
     );
-    let said = said.stderr;
-    assert!(said.contains(&format!("Only {} can sign its CRL", signer.id)), "{said}");
+    assert!(said.stdout.contains(&format!("until {} is back", signer.id)), "{}", said.stdout);
 }

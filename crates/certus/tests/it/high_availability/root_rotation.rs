@@ -32,6 +32,8 @@ fn all_have_the_same_root_though_managers_are_killed_after_each_step() {
     let steps: [(&[&str], usize); 5] =
         [(&[], 2), (&["--undo"], 1), (&[], 2), (&["--finish"], 1), (&["--compromised", "--yes"], 1)];
     for (step, trusted) in steps {
+        // Only a compromise ends the issuers of the nodes, and so their connections.
+        assert_eq!(traffic.interruptions(), [""; 0], "before {step:?}");
         let address = group.place(&order[0]).address.clone();
         let rotate = ["--manager", &address, "cluster", "root", "rotate"];
         group.world.run(&[&rotate[..], step].concat()).ok();
@@ -73,8 +75,7 @@ fn all_have_the_same_root_though_managers_are_killed_after_each_step() {
         group.join_at(&format!("m{}", 4 + number), &own, &known, &[]);
         group.voters(4 + number);
     }
-    let (exchanges, interruptions) = traffic.stop();
-    assert!(interruptions.is_empty(), "{exchanges} exchanges, and {interruptions:#?}");
+    traffic.begin("at last");
     assert_eq!(workers.map(|worker| worker.end()), [0, 0]);
 }
 

@@ -279,6 +279,7 @@ fn a_restore_in_the_middle_of_an_incident_does_not_end_it() {
     group.world.shell("rm -r m1").ok();
     group.world.line("cluster restore before --data-dir m1 --passphrase-file pass").ok();
     group.start("m1");
+    group.world.line("cluster operators create --data-dir m1 --force").ok();
     let is_back = || {
         ["check-managers", "replace-root", "review"]
             .iter()

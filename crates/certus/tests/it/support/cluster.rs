@@ -3,6 +3,7 @@
 pub(crate) mod gateway;
 pub(crate) mod history;
 pub(crate) mod intermittent_workers;
+pub(crate) mod issuers;
 pub(crate) mod load;
 pub(crate) mod refusals;
 pub(crate) mod traffic;

@@ -4,8 +4,11 @@ use certus_ca::{
     BlockTarget, Command, Effects, LifeCycleCommand, Reply, Selection, ServiceCommand, ServiceReply,
     Suspendable,
 };
+use certus_client::view::effects::revoke_intermediates;
+use certus_client::view::format::short_node;
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Grant, Reason, Role, SpiffeId, UnixTime, error_code};
+use certus_pki::escape::shorten;
+use certus_pki::{Grant, Reason, Role, Sha256, SpiffeId, UnixTime, error_code};
 use certus_wire::v1::{self, event_request, preview_request, selection};
 use certus_wire::{cert_id_to_wire, epoch_to_wire, parsed};
 use tonic::Status;
@@ -13,6 +16,7 @@ use tracing::info;
 
 use super::{Cluster, unexpected_reply};
 use crate::api::{refuse, reports, resolve_name, restored};
+use crate::crl::WithoutSigner;
 use crate::effects::to_wire;
 use crate::keys::sealing::new_salt;
 use crate::managers::remove::revoke_compromised::Reporter;
@@ -136,15 +140,19 @@ impl Cluster {
 
     /// Converts the effects for a reply, and adds the CRLs that cannot be signed now.
     pub(super) fn effects_to_wire(&self, effects: &Effects) -> Vec<v1::Effect> {
-        let away = self.context.revocation_lists.without_signer(&effects.revoked).away;
+        let WithoutSigner { away, waiting, .. } =
+            self.context.revocation_lists.without_signer(&effects.revoked);
+        let names = Vec::from_iter(away.iter().map(|manager| short_node(manager)));
         let behind = (!away.is_empty()).then(|| v1::Effect {
             subject: "verifier".to_owned(),
             outcome: "list_behind".to_owned(),
             count: away.len() as u64,
-            names: away.iter().filter_map(|manager| manager.rsplit('/').next()).map(str::to_owned).collect(),
-            text: "Applications that check only CRLs, such as nginx, will accept the revoked certificates that these managers signed until the managers or their PKCS#11 tokens are back"
-                .to_owned(),
-            remedy: None,
+            text: format!(
+                "Applications that read only CRLs, such as nginx, will accept revoked certificates until {} is back, because only that manager or its HSM can sign their CRL",
+                names.join(" or ")
+            ),
+            remedy: Some(format!("start that manager or its HSM. Or {}", revoke_intermediates(&waiting))),
+            names,
         });
         let held = (!effects.revoked.is_empty() && restored::holds_lists_back(&self.context)).then(|| v1::Effect {
             subject: "verifier".to_owned(),
@@ -209,6 +217,9 @@ impl Cluster {
                 }
                 LifeCycleCommand::RevokeChain { chain: revoke.chain.clone(), reason, by }
             }
+            Kind::DistrustIssuer(digits) => {
+                LifeCycleCommand::DistrustIssuer { issuer: self.find_issuer(digits)?, by }
+            }
             Kind::ApproveRestore(true) => LifeCycleCommand::ApproveRestore { by },
             Kind::ApproveRestore(false) => return Err(unknown_kind()),
             Kind::ConfirmKept(kept) => {
@@ -256,6 +267,26 @@ impl Cluster {
             },
         };
         Ok(command.into())
+    }
+
+    /// Finds the trusted issuer whose key hash begins with `digits`.
+    fn find_issuer(&self, digits: &str) -> Result<Sha256, Status> {
+        let state = &self.context.state;
+        let all =
+            state.read(|view| certus_ca::all_issuers(view, state.now())).map_err(|error| refuse(&error))?;
+        let trusted = all.iter().filter(|issuer| issuer.state.is_trusted()).map(|issuer| issuer.key_hash);
+        let found =
+            Vec::from_iter(trusted.filter(|key| key.to_string().starts_with(&digits.to_ascii_lowercase())));
+        match found[..] {
+            [only] if digits.len() >= Sha256::PREFIX_DIGITS => Ok(only),
+            _ => {
+                let message = format!("`{}` is not the id of a trusted intermediate CA", shorten(digits, 64));
+                Err(refuse(&Diagnostic::new(error_code::ISSUER_NOT_ACTIVE, message).hint(format!(
+                    "give the first {} digits of its key_hash, or more: certus cluster crl --json",
+                    Sha256::PREFIX_DIGITS
+                ))))
+            }
+        }
     }
 
     /// Returns the operator and the grant that a request names.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use certus_ca::{Command, Effect, IssuerState};
+use certus_client::view::effects::revoke_intermediates;
 use certus_pki::{CertId, Certificate, Diagnostic, IssuerRef, SpiffeId, UnixTime, error_code};
 use certus_wire::{KEPT_AT_ONCE, epoch_to_wire, kept_from_wire, v1};
 use tonic::Status;
@@ -151,7 +152,7 @@ impl Cluster {
         let revoked = effects.revoked.clone();
         let mut effects = crate::effects::to_wire(&effects);
         if !compromised {
-            effects.extend(never_listed(node, &context.revocation_lists.unlisted_by(node)));
+            effects.extend(never_listed(&context.revocation_lists.unlisted_by(node)));
             effects.extend(context.removal.loss_of_root_token(node).await.map(v1::Effect::from));
             return Ok((effects, v1::ListFlowsRequest::default()));
         }
@@ -183,8 +184,8 @@ impl Cluster {
     }
 }
 
-/// Returns the effect that names the revoked `certs`, which the CRLs of the absent manager `node` lack.
-fn never_listed(node: &SpiffeId, certs: &[CertId]) -> Option<v1::Effect> {
+/// Returns the effect that names the revoked `certs`, which the CRLs of an absent manager lack.
+fn never_listed(certs: &[CertId]) -> Option<v1::Effect> {
     (!certs.is_empty()).then(|| v1::Effect {
         subject: "verifier".to_owned(),
         outcome: "never_listed".to_owned(),
@@ -192,8 +193,8 @@ fn never_listed(node: &SpiffeId, certs: &[CertId]) -> Option<v1::Effect> {
         names: certs.iter().take(certus_ca::limits::PAGE_MAX).map(|cert| cert.serial.to_string()).collect(),
         text: "Applications will accept these revoked certificates until they expire, unless they use OCSP: the manager was unreachable and has not added them to its CRL".to_owned(),
         remedy: Some(format!(
-            "start the manager before you remove it. Or distrust everything that it signed, which also works afterwards: certus manager remove {} --compromised",
-            node.id
+            "start the manager before you remove it. Or {}",
+            revoke_intermediates(&Vec::from_iter(certs.iter().map(|cert| cert.issuer)))
         )),
     })
 }

@@ -41,6 +41,7 @@ impl Cluster {
         match (state.preview(commands).await, state.preview(&[&adoption[..], commands].concat()).await) {
             (Ok(_), Err(refused)) => return Err(refuse(&refused)),
             (without, Ok(with)) if without.as_ref().ok() != Some(&with) => {}
+            _ if commands.iter().any(|command| command.feature() == Some(Feature::SafeDefaults)) => {}
             _ => return Ok(Vec::new()),
         }
         if is_dry_run {

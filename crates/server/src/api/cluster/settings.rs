@@ -14,7 +14,7 @@ use tracing::info;
 use super::{Cluster, not_initialised};
 use crate::api::refuse;
 use crate::api::tokens::token_to_wire;
-use crate::issuing::issuers::REPLACED_WITHIN;
+use crate::issuing::issuance::REPLACED_WITHIN;
 use crate::state::features::use_features;
 
 /// The profile name that permits all profiles.

@@ -5,7 +5,7 @@ use certus_hsm::{KeyPlace, TokenKey};
 use certus_pki::{Diagnostic, Explain, Issuer, KeyType, Sha256, SpiffeId, error_code};
 
 use crate::backup::BackupError;
-use crate::issuing::issuer_keeper::{IssuerPlan, RootSigner, has_begun, validity_under};
+use crate::issuing::issuer_keeper::{IssuerPlan, RootSigner, validity_under};
 use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::active_root;
 use crate::keys::tokens::new_issuer_key;
@@ -35,7 +35,7 @@ pub(super) async fn find(
 }
 
 /// Returns a trusted issuer that stays valid for the longest certificate lifetime. Prefers the backup's
-/// current issuer, then its next issuer, and otherwise creates an issuer. The flag is true for a created
+/// next issuer, whose key is not shared, then its current issuer, and otherwise creates an issuer. The flag is true for a created
 /// issuer, which nodes do not know yet.
 async fn issuer(
     state: &ReplicatedState,
@@ -49,6 +49,11 @@ async fn issuer(
     let cluster = cluster.ok_or(state_error(StateError::Mismatched { request: "restore" }))?;
     let cluster_key = manager_dir.cluster_key().map_err(BackupError::Keys)?;
     let now = state.now();
+    let current = manager_dir.issuing_key(IssuerPurpose::Nodes, &cluster.name, &cluster_key).ok();
+    // The running manager replaces a distrusted issuer, and keeps the next one.
+    let is_distrusted = current.as_ref().is_some_and(|own| {
+        valid.iter().any(|one| one.key_hash == own.issuer.key_hash() && one.state == IssuerState::Distrusted)
+    });
     valid.retain(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.state.is_trusted());
     // The keys of these issuers are kept, because they still sign CRLs.
     let former: Vec<Sha256> = valid.iter().map(|issuer| issuer.key_hash).collect();
@@ -59,21 +64,21 @@ async fn issuer(
             && certificate.not_before <= now
             && certificate.not_after >= needed
     };
-    let mut key_type = KeyType::P256;
-    if let Ok(own) = manager_dir.issuing_key(IssuerPurpose::Nodes, &cluster.name, &cluster_key) {
-        key_type = own.key.public_key().key_type();
-        if signs(&own.issuer) {
-            return Ok((own, false));
-        }
-    }
+    let key_type = current.as_ref().map_or(KeyType::P256, |own| own.key.public_key().key_type());
+    let current = current.filter(|own| signs(&own.issuer));
     if let Some(next) = manager_dir.next_issuer().map_err(BackupError::Keys)?.filter(signs) {
         let next = manager_dir
             .issuing_key_of(IssuerPurpose::Nodes, &cluster.name, &cluster_key, next)
             .map_err(BackupError::Keys)?;
-        manager_dir
-            .write_issuer(IssuerPurpose::Nodes, &cluster.name, &cluster_key, &next, &former)
-            .map_err(BackupError::Keys)?;
+        if current.is_none() && !is_distrusted {
+            manager_dir
+                .write_issuer(IssuerPurpose::Nodes, &cluster.name, &cluster_key, &next, &former)
+                .map_err(BackupError::Keys)?;
+        }
         return Ok((next, false));
+    }
+    if let Some(own) = current {
+        return Ok((own, false));
     }
     let mut token = manager_dir.issuer_token();
     if let Some(token) = token.take_if(|_| is_dry_run) {
@@ -130,8 +135,7 @@ async fn abandon_lost_issuers(
         let abandon =
             LifeCycleCommand::AbandonIssuer { issuer: issuer.key_hash, signs_lists: false, by: by.clone() };
         state.propose(&abandon.into()).await.map_err(BackupError::StateError)?;
-        dir.forget_abandoned_issuer(issuer.purpose, &issuer.key_hash, has_begun(issuer, state.now()))
-            .map_err(BackupError::Keys)?;
+        dir.forget_abandoned_issuer(issuer.purpose, &issuer.key_hash).map_err(BackupError::Keys)?;
         lost.get_or_insert(why);
     }
     Ok(lost)

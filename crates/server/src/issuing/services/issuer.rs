@@ -58,9 +58,7 @@ impl ServiceIssuance {
         // issuer.
         state.until(|| self.keeper.recorded(state.now()).is_ok_and(|issuers| !issuers.is_empty())).await;
         let check = || async {
-            let advanced = self.advance().await;
-            self.share_keys().await?;
-            let is_done = advanced? && self.may_sign().await;
+            let is_done = self.advance().await? && self.may_sign().await;
             Ok(if is_done { CHECK } else { RETRY_AFTER })
         };
         let on_failure = |error: MaintenanceError, failures: u32| {
@@ -94,18 +92,6 @@ impl ServiceIssuance {
         }
     }
 
-    /// Shares the keys of this manager's issuers from before an upgrade.
-    async fn share_keys(&self) -> Result<(), MaintenanceError> {
-        let _one_at_a_time = self.keeper.lock().await;
-        let issuers = self.keeper.recorded(self.managers.state.now()).map_err(MaintenanceError::State)?;
-        for issuer in issuers.iter().filter(|issuer| issuer.state.is_trusted() && !issuer.is_shared) {
-            if issuer.manager.as_ref() == Some(&self.managers.own) {
-                self.keeper.share_key(&issuer.key_hash).await?;
-            }
-        }
-        Ok(())
-    }
-
     async fn may_sign(&self) -> bool {
         let Some(current) = self.key() else { return true };
         self.nodes.gate.passes(current.issuer.certificate(), Meanwhile::NothingSigns).await.unwrap_or(false)
@@ -137,7 +123,9 @@ impl ServiceIssuance {
                 Step::SignAgain(current) => self.replace(&cluster, &root, Some(&current)).await?,
                 Step::Prepare => {
                     let next = self.sign_issuer(&cluster, &root, None).await?;
-                    self.dir.write_next_service_key(&cluster.name, &next).map_err(MaintenanceError::Keys)?;
+                    self.dir
+                        .write_unused_key(IssuerPurpose::Services, &cluster.name, &next)
+                        .map_err(MaintenanceError::Keys)?;
                     self.keeper.record(&next.issuer).await.map_err(MaintenanceError::State)?;
                 }
                 Step::HandOver { current, next } => {

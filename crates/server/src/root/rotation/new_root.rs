@@ -91,11 +91,12 @@ impl RootRotator {
         CaKey::create(&KeyPlace::File, key_type).map(SigningKey::from)
     }
 
-    /// Signs every trusted issuer again, with the same subject, key and expiry.
+    /// Signs every trusted issuer again, with the same subject, key and expiry. A compromise ends the shared ones.
     pub(super) fn sign_issuers(
         &self,
         new: &NewRoot,
         cluster: &ClusterName,
+        is_compromised: bool,
     ) -> Result<Vec<Vec<u8>>, Diagnostic> {
         let state = &self.managers.state;
         let now: UnixTime = state.now();
@@ -108,6 +109,7 @@ impl RootRotator {
         for issuer in issuers
             .into_iter()
             .filter(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.state.is_trusted())
+            .filter(|issuer| !(is_compromised && issuer.was_shared))
         {
             let issuer = Certificate::from_der(&issuer.der).map_err(|error| error.explain())?;
             let plan = CaPlan::same_as(&issuer, cluster, ends);

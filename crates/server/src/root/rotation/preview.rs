@@ -84,7 +84,7 @@ impl RootRotator {
             key_sealed: vec![0],
             has_new_data_key: !is_planned || !request.cross.is_empty(),
             cross: is_planned.then(|| root_der.clone()),
-            issuers: self.sign_issuers(&new, &cluster)?,
+            issuers: self.sign_issuers(&new, &cluster, !is_planned)?,
             finish_at: self.managers.state.now().plus(overlap),
             root_der,
             by: by.clone(),

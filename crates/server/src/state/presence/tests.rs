@@ -65,9 +65,9 @@ async fn a_wait_skips_replaced_streams_and_disconnected_nodes() {
     assert!(!presence.lock().all_enforce(ONE));
     presence.reported(&node("a"), again, Epoch::default(), 0);
     let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
-    let (seen, ()) = tokio::join!(wait, async { presence.left(&node("b"), late, AT) });
+    let (seen, ()) = tokio::join!(wait, async { presence.left(&node("b"), late, AT, None) });
     assert_eq!((seen.enforced, seen.pending.len()), (1, 0));
-    presence.left(&node("a"), again, AT);
+    presence.left(&node("a"), again, AT, None);
     assert!(presence.lock().nodes_by_epoch.is_empty() && presence.lock().all_enforce(ONE));
 }
 
@@ -75,9 +75,9 @@ async fn a_wait_skips_replaced_streams_and_disconnected_nodes() {
 async fn a_wait_includes_nodes_that_renew_and_skips_cut_ones() {
     let presence = Presence::new();
     let streams = ["a", "b"].map(|id| presence.arrived(&node(id), AT, Epoch::default()));
-    presence.left(&node("a"), streams[0], AT);
+    presence.left(&node("a"), streams[0], AT, None);
     presence.committed(ONE);
-    presence.left(&node("b"), streams[1], AT);
+    presence.left(&node("b"), streams[1], AT, None);
     let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
     let (seen, ()) = tokio::join!(wait, async {
         tokio::task::yield_now().await;
@@ -85,7 +85,7 @@ async fn a_wait_includes_nodes_that_renew_and_skips_cut_ones() {
     });
     assert_eq!((seen.enforced, seen.pending.len()), (1, 0));
     // The wait for a reconnection is short.
-    presence.left(&node("a"), 3, AT);
+    presence.left(&node("a"), 3, AT, None);
     let second = Epoch { revision: 2, ..ONE };
     presence.committed(second);
     let seen = presence.wait_enforced(second, Duration::from_secs(60)).await;
@@ -110,9 +110,9 @@ fn an_old_stream_that_ends_late_does_not_count() {
     let presence = Presence::new();
     let old = presence.arrived(&node("a"), AT, Epoch::default());
     let new = presence.arrived(&node("a"), AT, Epoch::default());
-    presence.left(&node("a"), old, AT);
+    presence.left(&node("a"), old, AT, None);
     assert_eq!(presence.connected().iter().map(|one| one.since).collect::<Vec<_>>(), [AT.secs()]);
-    presence.left(&node("a"), new, AT);
+    presence.left(&node("a"), new, AT, None);
     assert_eq!(presence.departed_at(&node("a")), Some(AT));
     presence.came_back(
         &[(node("a").into(), v1::Presence { since: AT.secs(), ..Default::default() }.into())].into(),
@@ -148,6 +148,6 @@ fn a_list_of_connected_nodes_has_the_last_reports_and_does_not_change_later() {
         (certus_wire::epoch(one.enforced.as_ref()), one.gaps.as_ref().map(|gaps| gaps.kept))
     });
     assert_eq!(shown, [(Epoch::default(), None), (ONE, Some(1))]);
-    presence.left(&node("a"), new, AT);
+    presence.left(&node("a"), new, AT, None);
     assert!(presence.by_identity().is_empty());
 }

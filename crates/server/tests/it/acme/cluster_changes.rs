@@ -64,7 +64,7 @@ async fn lists_and_ocsp_of_a_removed_manager_go_on_everywhere() {
     let (_, manager) = restored(&cluster, &file, "restored").await;
     eventually("its port is open", async || manager.acme_directory().is_some()).await;
     for chain in [&valid.chain, &of_lost] {
-        assert_eq!(judge.verify(&manager, chain).await, "OK");
+        eventually("the lists accept it", async || judge.verify(&manager, chain).await == "OK").await;
         eventually("OCSP accepts it", async || judge.ocsp(&manager, chain) == "good").await;
     }
     manager.shutdown().await.unwrap();
@@ -92,10 +92,12 @@ async fn former_and_undone_roots_keep_their_lists_and_clients_are_asked_to_renew
     rotate(&cluster, Step::Finish).await;
     cluster.join_manager("m2").await;
     for manager in [cluster.manager(), cluster.other("m2")] {
-        for chain in [&first.chain, &below_undone.chain, &newest.chain] {
+        for chain in [&first.chain, &newest.chain] {
             eventually("the first root file works", async || judge.verify(manager, chain).await == "OK")
                 .await;
         }
+        let is_ended = async || judge.verify(manager, &below_undone.chain).await.contains("revoked");
+        eventually("the undone root's cross-certificate is revoked", is_ended).await;
     }
 }
 

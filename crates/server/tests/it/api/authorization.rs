@@ -310,6 +310,7 @@ async fn tonic_channel(cluster: &Cluster, who: &Operator) -> Channel {
     let cluster_name = "prod".parse().unwrap();
     let mut options = certus_tls::ClientOptions::new(certus_pki::AcceptPolicy::cluster(cluster_name));
     options.alpn = vec![b"h2".to_vec()];
+    options.issuers = certus_pki::Issuers::AnyBelowRoot;
     let client = Arc::new(certus_tls::Client::new(who.credentials(), options));
     let connect = service_fn(move |_| {
         let client = client.clone();

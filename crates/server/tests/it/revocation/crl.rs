@@ -56,7 +56,6 @@ async fn every_manager_has_the_lists_of_all_cas_also_when_one_is_away() {
         crl.check_current(system_clock()()).unwrap();
     }
 
-    // Only the first manager can sign for its issuer. Its last list stays, and the reply says who is missing.
     cluster.stop_manager().await;
     takes_access_back();
     eventually("the others notice", async || {
@@ -66,15 +65,9 @@ async fn every_manager_has_the_lists_of_all_cas_also_when_one_is_away() {
     })
     .await;
     let reply = revoke(&cluster, "web-2").await;
-    let (later, incomplete) = lists_of(&managers[1]).await;
-    assert_eq!(later.len(), lists.len());
-    assert_eq!(incomplete.len(), 1, "{incomplete:?}");
-    assert!(!incomplete[0].missing && incomplete[0].manager.ends_with("/m1"), "{incomplete:?}");
-    assert!(reply.lists_behind.iter().all(|manager| manager.ends_with("/m1")), "{reply:?}");
-
-    cluster.start_manager().await;
+    assert!(reply.lists_behind.is_empty(), "{reply:?}");
     let serial = serial_of(&other);
-    eventually("it signs what was revoked meanwhile", async || {
+    eventually("the new leader signs the list of the first manager's issuer", async || {
         let (lists, incomplete) = lists_of(&managers[2]).await;
         incomplete.is_empty() && lists.values().any(|(_, crl)| crl.entry(&serial).is_some())
     })

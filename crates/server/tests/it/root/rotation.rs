@@ -32,7 +32,7 @@ pub(crate) async fn rotate(cluster: &Cluster, step: Step) -> v1::RotateRootReply
     let api = cluster.operator().api();
     let report = api.cluster_within(limit, async |mut c| c.enforcement(request).await).await.unwrap();
     assert!(report.pending.is_empty(), "{report:?}");
-    assert_eq!(report.cut, 0, "no connection is cut");
+    assert!(report.cut == 0 || step == Step::Compromised, "planned work cuts no connection");
     reply
 }
 
@@ -173,7 +173,7 @@ async fn a_compromised_root_ends_at_once_and_nodes_that_were_away_follow() {
     cluster.join_manager("m2").await;
     cluster.join_manager("m3").await;
     cluster.voters(3).await;
-    let (first, _second, entrances) = proxied(&cluster).await;
+    let (first, second, entrances) = proxied(&cluster).await;
     let away = cluster.worker("web-3").await;
     let stolen = roots_of(&away)[0];
     away.shutdown().await;
@@ -188,11 +188,16 @@ async fn a_compromised_root_ends_at_once_and_nodes_that_were_away_follow() {
     // It may have been connected to the manager that was stopped.
     eventually("nodes follow", async || roots_of(&first) == [key_of(&replaced.root)]).await;
     cluster.start_other("m3").await;
-    assert!(all_echo(&mut open).await);
+    // The backup with the root's key has those of the nodes' issuers too.
+    assert!(!all_echo(&mut open).await);
+    eventually("the nodes have renewed", async || {
+        [&first, &second].iter().all(|node| node.credentials().current().check(cluster.now()).is_ok())
+    })
+    .await;
     open_all(&entrances).await;
     let refused = cluster.try_worker("web-4", Some(token)).await.err().unwrap().explain();
     assert_eq!(refused.code, error_code::WRONG_PIN, "{refused}");
-    // It recognises the managers by their issuers, which were not stolen.
+    // It recognises the managers by the issuers of their own certificates, which are not shared.
     let back = cluster.try_worker("web-3", None).await.unwrap();
     eventually("it trusts the new root only", async || roots_of(&back) == roots_of(&first)).await;
     assert!(!roots_of(&back).contains(&stolen));

@@ -26,7 +26,9 @@ pub(crate) async fn rotate(cluster: &Cluster, step: Step, node: &Node) -> v1::Ro
     let trusted = if step == Step::Begin { 2 } else { 1 };
     eventually("the node follows", async || {
         let roots = roots_of(node);
-        roots.len() == trusted && roots[0] == root
+        roots.len() == trusted
+            && roots[0] == root
+            && node.credentials().current().check(cluster.now()).is_ok()
     })
     .await;
     reply

@@ -122,7 +122,7 @@ fn the_advice_for_the_token_of_an_ended_account_revokes_its_certificates() {
     let effects =
         preview(&services.world.store, services.world.now, &[Command::Service(end)]).unwrap().unwrap();
     let (_, advice) = effects.find(Subject::ServiceToken, Outcome::StillOpen).unwrap().describe();
-    assert!(advice.unwrap().contains("certus cert revoke --token ID"), "{advice:?}");
+    assert!(advice.as_ref().unwrap().contains("certus cert revoke --token ID"), "{advice:?}");
 }
 
 /// Returns the features of a cluster that can still go back to 0.1.0. A later one revokes a thief's tokens itself.

@@ -29,7 +29,7 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
             .hint("run `certus ca crl --ca DIR`, and copy the CRL to the hosts"));
     }
     let Some(object) = &revoke.object else {
-        let message = "--token, --account and --services are for clusters";
+        let message = "--token, --account, --services and --intermediate are for clusters";
         return Err(Diagnostic::new(error_code::USAGE, message)
             .hint("name one certificate: certus cert list --ca DIR"));
     };

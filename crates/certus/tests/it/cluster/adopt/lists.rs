@@ -117,8 +117,8 @@ fn a_key_that_stays_out_signs_one_list_and_a_stolen_root_still_ends_the_trust() 
     let (adopted, manager) = start(&world, &["--without-ca-keys"]);
     assert_eq!(states(&adopted), ["final"; 3]);
     assert_eq!(accepted(&world, ["ann.pem", "eve.pem", "boss.pem"]), [true, false, true]);
-    let said = world.line("cert revoke ann").ok().stdout;
-    assert!(said.contains("will not learn"), "{said}");
+    let said = world.line("cert revoke ann");
+    assert!(said.code == 3 && said.stdout.contains("will not learn"), "{}", said.stdout);
     // The old root has signed the cluster's.
     world.line("cluster root rotate --compromised --yes").ok();
     assert!(world.line("cluster status --json").json().get("adopted").is_none());
@@ -146,7 +146,7 @@ fn an_operator_supplies_the_lists_of_a_ca_without_its_key() {
         world.line("ca crl --ca pki --ca-key vpn.key").ok();
         world.line("cluster crl --add pki/all.crl --json")
     };
-    world.line("cert revoke ann").ok();
+    assert_eq!(world.line("cert revoke ann").code, 3);
     let said = sign("bob").stderr;
     assert!(said.contains("lacks a revocation") && said.contains("ann"), "{said}");
     assert_eq!(sign("ann").ok().json()["revoked"], 1);
@@ -237,11 +237,11 @@ fn i10_a_worker_returns_the_list_that_a_restore_has_lost() {
 
     world.line("cluster restore backup --data-dir m2 --passphrase-file passphrase").ok();
     let manager = world.start("m2", "manager start");
-    assert_eq!(accepted(&world, ["ann.pem", "bob.pem"]), [true, true]);
+    world.line("cluster crl").failed(1, "CT-4143");
     let worker = world.start("w", "worker start --config w.yaml");
     until(
         "the cluster publishes it again",
-        || accepted(&world, ["ann.pem", "bob.pem"]) == [false, true],
+        || world.line("cluster crl").code == 0 && accepted(&world, ["ann.pem", "bob.pem"]) == [false, true],
         || worker.log(),
     );
     assert_eq!(world.line("cluster status --json").json()["outstanding"]["adopted_lists_due"]["count"], 0);

@@ -76,6 +76,7 @@ pub(super) fn cluster_goes_on(mut world: World) {
 
     let manager = others.start_manager("others/m1");
     rows_are_kept(&others);
+    lists_are_kept(&others);
     // A restore closes the tokens.
     others.lists_the_same("token", "");
     others.run("cluster audit --all").ok();
@@ -94,6 +95,7 @@ pub(super) fn cluster_goes_on(mut world: World) {
     rows_are_kept(&others);
     the_block_holds(&others, "job-2-again");
     others.run("approve --restored --yes").ok();
+    lists_are_kept(&others);
     others.site.daemon(&others.worker("job-4", &others.job("job-4"))).wait_for_log("watching the managers");
 }
 
@@ -113,11 +115,14 @@ fn rows_are_kept(others: &Others) {
         }
     }
     assert!(others.run("cluster status --json").ok().json()["webhook"].is_object());
+}
+
+fn lists_are_kept(others: &Others) {
     others.run("cluster bundle --output others.pem --force").ok();
     let lists = || others.run("cluster crl --output others.crl --force");
     until("the manager has its lists", || lists().code == 0, || lists().stderr);
     one_is_revoked(
-        world,
+        &others.site.world,
         "--ca others.pem --crl others.crl",
         "others/printer.internal",
         "others/scanner.internal",

@@ -7,6 +7,7 @@ use rustix::process::Signal;
 use test_requirements::has_program;
 
 use super::{backup, join, lose, state, waiting, worker};
+use crate::support::cluster::issuers::{intermediate_of, take_root_offline};
 use crate::support::harness::{Daemon, World, until};
 
 /// Starts a worker that delivers a certificate, the roots and the lists to the directory `tls`.
@@ -89,15 +90,16 @@ fn i10_a_revocation_that_no_list_can_have_is_named_with_a_command_that_ends_it()
     let first = world.manager();
     let (second, at_second) = join(&world, "m2");
     let db = deliverer(&world);
-    // Only m2 has the key of its issuer for nodes.
+    take_root_offline(&world);
     worker(&world, "bob", &at_second, "").end_by(Signal::TERM);
     world.shell("cp bob/certs/worker-bob/node.crt bob.crt").ok();
     world.line("cluster crl --output all.crl").ok();
     backup(&world);
     second.end_by(Signal::KILL);
     let _manager = lose(&world, first, &[]);
-    world.line("cert revoke bob").ok();
-    let remedy = "approve --restored --distrust m2";
+    world.line("cluster root bring-online root.key --data-dir m1 --passphrase-file root.pass").ok();
+    assert_eq!(world.line("cert revoke bob").code, 3);
+    let remedy = &format!("cert revoke --intermediate {}", intermediate_of(&world, "bob.crt"));
     for line in ["approve --restored --yes", "cluster status", "doctor"] {
         let said = world.line(line);
         assert!((said.stdout + &said.stderr).contains(remedy), "{line}");
@@ -105,7 +107,7 @@ fn i10_a_revocation_that_no_list_can_have_is_named_with_a_command_that_ends_it()
     let verify =
         "openssl verify -crl_check_all -trusted tls/ca.crt -CRLfile tls/crl.pem -untrusted bob.crt bob.crt";
     until("the lists accept bob", || world.shell(verify).code == 0, || db.log());
-    world.line(&format!("{remedy} --yes")).ok();
+    world.line(remedy).ok();
     until("the lists refuse bob", || world.shell(verify).code != 0, || db.log());
     assert!(!world.line("cluster status").stdout.contains(remedy));
 }

@@ -6,6 +6,7 @@ use rustix::process::Signal;
 
 use super::{backup, join, lose, restore, state, token_for, worker};
 use crate::support::approvals::login_url;
+use crate::support::cluster::issuers::intermediate_of;
 use crate::support::harness::{World, port, until};
 
 fn now() -> u64 {
@@ -104,17 +105,15 @@ fn i10_without_an_identity_at_the_restore_only_a_new_admin_approves() {
 
 #[test]
 fn i10_a_removed_admin_cannot_silence_the_only_worker_that_knows() {
-    for silence in [
-        "node remove web --yes",
-        "cert revoke web --reason key-compromise",
-        "approve --restored --distrust m2 --yes",
-    ] {
+    for silence in
+        ["node remove web --yes", "cert revoke web --reason key-compromise", "cert revoke --intermediate"]
+    {
         let world = World::new();
         let manager = world.manager();
         let (second, at_second) = join(&world, "m2");
         admin(&world, "ann", &[]);
         let stale = worker(&world, "stale", &world.manager_address(), "");
-        let is_by_issuer = silence.contains("--distrust");
+        let is_by_issuer = silence.contains("--intermediate");
         let early = (!is_by_issuer).then(|| worker(&world, "web", &at_second, ""));
         worker(&world, "bob", &at_second, "").end_by(Signal::TERM);
         world.line("cluster crl --output all.crl").ok();
@@ -130,7 +129,12 @@ fn i10_a_removed_admin_cannot_silence_the_only_worker_that_knows() {
         world.line("cert revoke bob").ok();
         world.line("approve --restored --yes").ok();
         world.line("cluster operators grant ann admin").ok();
-        world.line(&format!("{silence} --home ann")).ok();
+        let id = if is_by_issuer {
+            intermediate_of(&world, "web/certs/worker-web/node.crt")
+        } else {
+            String::new()
+        };
+        world.line(&format!("--home ann {silence} {id}")).ok();
 
         // With a token, the start asks the managers before the node runs.
         let token = if silence.contains("compromise") { &["--token-file", "web.token"][..] } else { &[] };
@@ -324,6 +328,7 @@ fn i10_a_removed_worker_returns_the_theft_of_a_manager_and_what_came_after_it() 
     world.line("block add worker/last --wait").ok();
     web.end_by(Signal::TERM);
     let manager = lose(&world, manager, &[]);
+    world.line("cluster operators create --data-dir m1 --force").ok();
     world.line("node remove web --yes").ok();
     let web = world.daemon(&["worker", "start", "--data-dir", "web", "--config", "web.yaml"]);
     let is_back = || world.line("block list").ok().stdout.contains("worker/last");

@@ -32,14 +32,23 @@ stop() {
 # cluster [OPTION…]: creates the cluster prod, and starts its manager m1.
 cluster() {
     certus cluster init --name prod --id m1 --data-dir ~/m1 --listen 10.0.0.1:7443 --advertise m1.internal:7443 \
-        --no-start "$@" && start ~/m1 certus manager start
+        --no-start "$@" && start ~/m1 certus manager start && settled m1
 }
 
 # manager ID: joins one of the managers m2 to m5.
 manager() {
     certus token create --role manager --id "$1" >~/"$1.token" &&
         start ~/"$1" certus manager join --manager m1.internal:7443 --token-file ~/"$1.token" \
-            --listen "10.0.0.${1#m}:7443" --advertise "$1.internal:7443"
+            --listen "10.0.0.${1#m}:7443" --advertise "$1.internal:7443" && settled "$1"
+}
+
+# settled ID: waits until a new manager has shared its key, so that later entries of the audit log have fixed numbers.
+settled() {
+    [ -e ~/"$1"/manager/issuer-key.uri ] || eventually has_shared "$1"
+}
+
+has_shared() {
+    certus cluster audit --all --json | grep -A 1 issuer_key_shared | grep -q "/manager/$1\""
 }
 
 # worker ID [TOKEN OPTION…]: joins a worker, with the configuration ID.yaml if there is one.

@@ -48,8 +48,7 @@ fn nginx_asks_another_manager_while_that_of_the_issuer_is_away() {
     assert_eq!(first.end(), 0);
     let leads = |(id, leads): &(String, bool)| *leads && (id.ends_with("/m2") || id.ends_with("/m3"));
     until("another leads", || voters(&world, &at).iter().any(leads), || second.log() + &third.log());
-    let said = world.run(&["--manager", &at, "cert", "revoke", "bob"]).ok().stderr;
-    assert!(said.contains("can sign its CRL") && said.contains("does not answer"), "{said}");
+    world.run(&["--manager", &at, "cert", "revoke", "bob"]).ok();
     until("nginx refuses bob", || status(&world, "bob", listen) == refused, || second.log());
     assert_eq!(status(&world, "home", listen), accepted);
 
@@ -59,12 +58,7 @@ fn nginx_asks_another_manager_while_that_of_the_issuer_is_away() {
     let id = identity.rsplit('/').next().unwrap();
     world.run(&["--manager", &at, "manager", "remove", id, "--yes"]).ok();
     let said = world.run(&["--manager", &at, "cluster", "crl"]).ok().stderr;
-    assert!(
-        said.contains("can no longer be updated")
-            && said.contains(&format!("manager remove {id} --compromised")),
-        "{said}"
-    );
-    assert!(!said.contains("does not answer"), "{said}");
+    assert_eq!(said, "");
     assert_eq!(status(&world, "bob", listen), refused);
     assert_eq!(status(&world, "home", listen), accepted);
     assert_eq!((second.end(), third.end()), (0, 0));

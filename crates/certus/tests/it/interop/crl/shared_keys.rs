@@ -1,8 +1,9 @@
-//! The CRLs of application certificates need a quorum, and not the manager that signed them. OpenSSL is the judge.
+//! CRLs need a quorum, and not the manager that signed a certificate. OpenSSL is the judge.
 
 use test_requirements::has_program;
 
 use crate::support::cluster::Group;
+use crate::support::cluster::issuers::take_root_offline;
 use crate::support::harness::{World, until};
 
 /// Returns OpenSSL's verdict on a certificate, with the roots and CRLs that a manager serves.
@@ -10,10 +11,13 @@ fn verdict(world: &World, address: &str, name: &str) -> String {
     let fetch =
         |what: &str| world.line(&format!("--manager {address} cluster {what} --output {what}.pem --force"));
     let said = [fetch("bundle"), fetch("crl")].map(|said| said.stderr).concat();
-    let verify = format!(
-        "openssl verify -crl_check_all -CAfile bundle.pem -CRLfile crl.pem -untrusted {name}.crt {name}.crt 2>&1"
-    );
-    world.shell(&verify).stdout + &said
+    verify(world, name) + &said
+}
+
+/// Returns OpenSSL's verdict with the files that were fetched last.
+fn verify(world: &World, name: &str) -> String {
+    let options = format!("-crl_check_all -CAfile bundle.pem -CRLfile crl.pem -untrusted {name}.crt");
+    world.shell(&format!("openssl verify {options} {name}.crt 2>&1")).stdout
 }
 
 #[track_caller]
@@ -33,54 +37,162 @@ fn issue(group: &Group, id: &str, name: &str) {
     expect(group, &[id], name, ".crt: OK");
 }
 
+/// Copies the chain of a worker to `ID.crt`.
+fn copy_chain(group: &Group, id: &str) {
+    group.world.shell(&format!("cp {id}/certs/worker-{id}/node.crt {id}.crt")).ok();
+}
+
+/// Lets a worker join at one manager. It then stops, and keeps that manager's certificate.
+fn join(group: &Group, manager: &str, id: &str) {
+    group.world.token(&format!("{id}.token"), &["--id", id]);
+    let address = &group.place(manager).address;
+    group
+        .world
+        .start(id, &format!("--manager {address} worker start --id {id} --token-file {id}.token"))
+        .end();
+    copy_chain(group, id);
+    expect(group, &[manager], id, ".crt: OK");
+}
+
+/// Makes an application certificate and a worker at one manager, for each of `numbers`.
+fn both_kinds(group: &Group, manager: &str, numbers: &[u8]) {
+    for number in numbers {
+        issue(group, manager, &format!("app-{number}"));
+        join(group, manager, &format!("web-{number}"));
+    }
+}
+
+#[track_caller]
+fn revoke_both(group: &Group, number: u8) {
+    for name in [format!("app-{number}"), format!("web-{number}")] {
+        let said = group.world.line(&format!("cert revoke {name} --json")).ok().json();
+        assert!(
+            said["lists_behind"] == serde_json::json!([]) && said["lists_final"] == serde_json::json!([])
+        );
+    }
+}
+
+#[track_caller]
+fn expect_both(group: &Group, managers: &[&str], number: u8, text: &str) {
+    ["app", "web"].iter().for_each(|kind| expect(group, managers, &format!("{kind}-{number}"), text));
+}
+
 #[test]
 fn i10_a_revocation_is_listed_while_its_signer_is_down_and_after_it_was_removed() {
     if !has_program("openssl") {
         return;
     }
     let mut group = Group::of_three();
-    ["ann", "bob", "carl"].iter().for_each(|name| issue(&group, "m3", name));
+    both_kinds(&group, "m3", &[1, 2, 3]);
     group.kill("m3");
     group.leader();
-    let said = group.world.line("cert revoke ann --json").ok().json();
-    assert_eq!(said["lists_behind"], serde_json::json!([]));
-    expect(&group, &["m1", "m2"], "ann", "certificate revoked");
+    revoke_both(&group, 1);
+    expect_both(&group, &["m1", "m2"], 1, "certificate revoked");
 
+    group.world.shell("cp m3/certs/manager-m3/node.crt m3.crt").ok();
+    expect(&group, &["m1"], "m3", ".crt: OK");
     group.world.line("manager remove m3 --yes").ok();
-    let said = group.world.line("cert revoke bob --json").ok().json();
-    assert_eq!(said["lists_final"], serde_json::json!([]));
-    expect(&group, &["m1", "m2"], "bob", "certificate revoked");
-    expect(&group, &["m1", "m2"], "carl", ".crt: OK");
+    expect(&group, &["m1", "m2"], "m3", "certificate revoked");
+    revoke_both(&group, 2);
+    expect_both(&group, &["m1", "m2"], 2, "certificate revoked");
+    expect_both(&group, &["m1", "m2"], 3, ".crt: OK");
 }
 
 #[test]
-fn i10_a_restore_keeps_and_extends_the_list_of_a_lost_manager() {
+fn i10_a_restore_publishes_no_list_without_the_revocations_that_a_worker_knows() {
     if !has_program("openssl") {
         return;
     }
     let mut group = Group::of(2, None, &[]);
-    ["ann", "bob"].iter().for_each(|name| issue(&group, "m2", name));
-    group.world.line("cert revoke ann").ok();
+    both_kinds(&group, "m2", &[1, 2, 3]);
+    let witness = group.worker("db");
+    revoke_both(&group, 1);
     group.world.write_secret("pass", "a passphrase for this test");
     group.world.line("cluster backup night.backup --data-dir m1 --passphrase-file pass").ok();
+    ["app-2", "web-2"]
+        .iter()
+        .for_each(|name| drop(group.world.line(&format!("cert revoke {name} --wait")).ok()));
+    witness.end();
     ["m1", "m2"].iter().for_each(|id| group.kill(id));
     group.world.shell("rm -r m1 m2").ok();
     group.world.line("cluster restore night.backup --data-dir m1 --passphrase-file pass").ok();
     group.start("m1");
     group.ready("m1");
-    group.world.line("cert revoke bob").ok();
-    ["ann", "bob"].iter().for_each(|name| expect(&group, &["m1"], name, "certificate revoked"));
+    group.world.line("cluster crl").failed(1, "CT-4143");
+
+    let _witness = group.start_worker("db", &[]);
+    let publishes = || group.world.line("cluster crl --output crl.pem --force").code == 0;
+    until("the CRLs are published", publishes, || group.logs());
+    assert!(verify(&group.world, "app-2").contains("certificate revoked"));
+    revoke_both(&group, 3);
+    (1..=3).for_each(|number| expect_both(&group, &["m1"], number, "certificate revoked"));
 }
 
 /// The attacker has read every shared key, so a certificate from another manager may be forged.
 #[test]
-fn i10_a_compromised_manager_ends_the_application_certificates_of_the_others() {
+fn i10_a_compromised_manager_ends_the_certificates_of_the_others_and_nodes_renew() {
     if !has_program("openssl") {
         return;
     }
     let group = Group::of_three();
-    issue(&group, "m1", "ann");
+    both_kinds(&group, "m1", &[1, 2]);
+    let is_valid = |id: &str| {
+        copy_chain(&group, id);
+        verdict(&group.world, &group.place("m1").address, id).contains(".crt: OK")
+    };
+    let running = group.start_worker("web-1", &[]);
     group.world.line("manager remove m3 --compromised --yes").ok();
-    expect(&group, &["m1", "m2"], "ann", "verification failed");
+    expect_both(&group, &["m1", "m2"], 2, "verification failed");
+    until("the running worker has renewed", || is_valid("web-1"), || running.log());
     issue(&group, "m1", "bob");
+
+    group.world.line("cluster root rotate --compromised --yes").ok();
+    let returned = group.start_worker("web-2", &[]);
+    until("the worker that was off has renewed", || is_valid("web-2"), || returned.log());
+}
+
+#[test]
+fn i12_with_an_offline_root_a_revocation_that_no_list_has_names_the_way_out() {
+    if !has_program("openssl") {
+        return;
+    }
+    let mut group = Group::of_three();
+    take_root_offline(&group.world);
+    both_kinds(&group, "m3", &[1]);
+    group.kill("m3");
+    group.leader();
+    group.world.line("manager remove m3 --yes").ok();
+    group.world.line("cert revoke app-1").ok();
+    expect(&group, &["m1"], "app-1", "certificate revoked");
+
+    let said = group.world.line("cert revoke web-1");
+    assert_eq!(said.code, 3, "{}", said.stdout);
+    expect(&group, &["m1"], "web-1", ".crt: OK");
+    let (_, way_out) =
+        said.stdout.lines().find_map(|line| line.split_once(": certus cert revoke --inter")).unwrap();
+    assert_eq!(
+        group.world.line(&format!("cert revoke --inter{way_out}")).code,
+        3,
+        "the root cannot sign yet"
+    );
+    group.world.line("cluster root bring-online root.key --data-dir m1 --passphrase-file root.pass").ok();
+    expect(&group, &["m1", "m2"], "web-1", "verification failed");
+}
+
+#[test]
+fn the_cross_certificate_of_an_undone_root_is_revoked() {
+    if !has_program("openssl") {
+        return;
+    }
+    let group = Group::of_one(&[]);
+    let worker = group.worker("web");
+    let length = || group.world.shell("grep -c BEGIN web/certs/worker-web/node.crt").stdout;
+    group.world.line("cluster root rotate").ok();
+    until("the chain has the cross-certificate", || length().trim() == "3", || worker.log());
+    group.world.shell("cp web/certs/worker-web/node.crt undone.crt").ok();
+    group.world.line("cluster root rotate --undo").ok();
+    expect(&group, &["m1"], "undone", "certificate revoked");
+    until("the chain is the former one", || length().trim() == "2", || worker.log());
+    copy_chain(&group, "web");
+    expect(&group, &["m1"], "web", ".crt: OK");
 }

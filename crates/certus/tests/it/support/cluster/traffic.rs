@@ -75,6 +75,11 @@ impl Traffic {
         phase.clone_into(&mut self.shared.phase.lock().unwrap());
     }
 
+    /// Returns what has interrupted the exchanges so far.
+    pub(crate) fn interruptions(&self) -> Vec<String> {
+        self.shared.interruptions.lock().unwrap().clone()
+    }
+
     /// Stops, and returns the number of exchanges and what interrupted them.
     pub(crate) fn stop(mut self) -> (usize, Vec<String>) {
         self.shared.stop.store(true, Ordering::Relaxed);

@@ -1,0 +1,111 @@
+//! Decides on single issuers: shares a key, retires an issuer, or distrusts it.
+
+use certus_pki::{Grant, Sha256, SpiffeId};
+
+use crate::decide::{ChangeSet, withdraw};
+use crate::limits::ROOT_KEY_SEALED_MAX;
+use crate::plan::{Abort, require_grant};
+use crate::read::{self, IssuerPurpose, IssuerState, IssuerView};
+use crate::record::{SharedKey, Since};
+use crate::refusal::Refusal;
+use crate::store::Table;
+use crate::tables::key;
+
+/// Records the key of an issuer. `beside` shows that the root data key has not changed since it sealed a key for nodes.
+pub(super) fn share_key(
+    change_set: &mut ChangeSet<'_>,
+    key_hash: &Sha256,
+    sealed: &[u8],
+    beside: Option<Sha256>,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    let root = read::signing_root(change_set.view)?.map(|root| Sha256::of(&root.key_sealed));
+    let is_due = read::keys_to_share(change_set.view, by, change_set.at)?.iter().any(|issuer| {
+        issuer.key_hash == *key_hash && (issuer.purpose == IssuerPurpose::Services || beside == root)
+    });
+    if !is_due {
+        return Err(Refusal::IssuerNotActive { actual: key_hash.short() }.into());
+    }
+    if !(1..=ROOT_KEY_SEALED_MAX).contains(&sealed.len()) {
+        let allowed = format!("1 to {ROOT_KEY_SEALED_MAX} bytes");
+        return Err(Refusal::out_of_bounds("sealed key", allowed, sealed.len()).into());
+    }
+    change_set.put(Table::Meta, key::shared_key(key_hash), &SharedKey { sealed: sealed.to_vec() });
+    Ok(())
+}
+
+/// Distrusts an issuer at an admin's request.
+pub(super) fn distrust(
+    change_set: &mut ChangeSet<'_>,
+    key_hash: &Sha256,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(change_set.view, by, Grant::Admin)?;
+    let issuer = find_issuer(change_set, key_hash, |issuer| issuer.state.is_trusted())?;
+    if let Some(manager) = read::manager_below(change_set.view, &issuer)? {
+        let why = format!(
+            "the manager {0} has its own certificate from this intermediate CA. Remove it first: certus manager remove {0}",
+            manager.id
+        );
+        return Err(Refusal::NotPermitted { by: by.clone(), why }.into());
+    }
+    withdraw::issuer(change_set, &issuer, true)
+}
+
+pub(super) fn retire(change_set: &mut ChangeSet<'_>, key_hash: &Sha256) -> Result<(), Abort> {
+    let at = change_set.at;
+    let issuer = find_issuer(
+        change_set,
+        key_hash,
+        |issuer| matches!(issuer.state, IssuerState::Retiring { until } if until < at),
+    )?;
+    withdraw::issuer(change_set, &issuer, false)
+}
+
+pub(super) fn disown(change_set: &mut ChangeSet<'_>, key_hash: &Sha256, by: &SpiffeId) -> Result<(), Abort> {
+    let issuer = own_issuer(change_set, key_hash, by)?;
+    withdraw::issuer(change_set, &issuer, true)
+}
+
+pub(super) fn abandon(
+    change_set: &mut ChangeSet<'_>,
+    key_hash: &Sha256,
+    signs_lists: bool,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    let is_abandoned = change_set.view.get(Table::Meta, &key::abandoned_issuer(key_hash))?.is_some();
+    if is_abandoned {
+        change_set.require_manager(by)?;
+        find_issuer(change_set, key_hash, |issuer| {
+            issuer.state.is_trusted() && issuer.manager.as_ref() == Some(by)
+        })?;
+    } else {
+        own_issuer(change_set, key_hash, by)?;
+        change_set.put(Table::Meta, key::abandoned_issuer(key_hash), &Since { at: change_set.at });
+    }
+    if signs_lists {
+        change_set.put(Table::Meta, key::listing_issuer(key_hash), &Since { at: change_set.at });
+    } else if is_abandoned {
+        change_set.delete(Table::Meta, key::listing_issuer(key_hash));
+    }
+    change_set.wake_watchers();
+    Ok(())
+}
+
+fn own_issuer(change_set: &ChangeSet<'_>, key_hash: &Sha256, by: &SpiffeId) -> Result<IssuerView, Abort> {
+    find_issuer(change_set, key_hash, |issuer| {
+        issuer.state == IssuerState::Signing && issuer.manager.as_ref() == Some(by)
+    })
+}
+
+fn find_issuer(
+    change_set: &ChangeSet<'_>,
+    key_hash: &Sha256,
+    matches: impl Fn(&IssuerView) -> bool,
+) -> Result<IssuerView, Abort> {
+    let issuer = read::all_issuers(change_set.view, change_set.at)?
+        .into_iter()
+        .find(|issuer| issuer.key_hash == *key_hash);
+    Ok(issuer.filter(matches).ok_or_else(|| Refusal::IssuerNotActive { actual: key_hash.short() })?)
+}
