@@ -64,7 +64,7 @@ pub use read::{
     after_audit_record, audit, audit_end, audit_hash, before_last, bundle, bundle_at, cert, certs,
     certs_by_serial, certs_like, cluster, deltas_since, due, epoch, features, find_adopted_certs, find_node,
     had_expired, is_forgotten, issuer, issuer_chain, issuers, keys_to_share, last_backup, last_certs,
-    latest_cert, listing_cas, live_certs, manager, managers, node, nodes, policy, public_url,
+    latest_cert, listing_cas, live_certs, lost_issuers, manager, managers, node, nodes, policy, public_url,
     recovery_window, restored_copy, revision, revocation, root, root_place, root_rotation, roots,
     roots_changed_since, shared_key, signing_root, state_hash, successor, token, tokens,
     untrusted_adopted_issuers, was_ahead_of, webhook,

@@ -62,7 +62,8 @@ pub use holder::{Successor, successor};
 pub(crate) use incidents::{confirmed_incidents, incidents, is_stolen_account, open_incidents, suspensions};
 pub use inheritance::{Inheritance, inheritance};
 pub use issuers::{
-    IssuerPurpose, IssuerState, IssuerView, all_issuers, keys_to_share, shared_key, unrecorded_distrusted,
+    IssuerPurpose, IssuerState, IssuerView, all_issuers, keys_to_share, lost_issuers, shared_key,
+    unrecorded_distrusted,
 };
 pub(crate) use issuers::{
     further_certs, issuer_certs, lost_with_distrusted, lost_without_manager, manager_below, signed_until,

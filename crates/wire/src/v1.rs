@@ -675,6 +675,9 @@ pub struct ClusterStatus {
     /// `issuers` has those for nodes.
     #[prost(message, repeated, tag = "116")]
     pub issuers_for_services: ::prost::alloc::vec::Vec<Authority>,
+    /// The revocations that the CRLs of removed managers lack.
+    #[prost(message, repeated, tag = "117")]
+    pub unlisted: ::prost::alloc::vec::Vec<UnlistedRevocations>,
 }
 /// True for each list of a ClusterStatus that has reached its limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -51,7 +51,14 @@ pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Re
             {
                 issuers_distrusted(change_set)
             }
-            LifeCycleCommand::DistrustIssuer { .. } => issuers_distrusted(change_set),
+            LifeCycleCommand::DistrustIssuer { .. } => {
+                let is_offline = read::signing_root(change_set.view)?.is_some_and(|root| root.is_offline());
+                open(
+                    change_set,
+                    &Cause::Issuer,
+                    is_offline.then_some(Task::SignList).into_iter().chain([Task::Backup]),
+                )
+            }
             LifeCycleCommand::DoubtRoot { .. } => open(change_set, &Cause::Restore, [Task::ReplaceRoot]),
             LifeCycleCommand::BeginDrill { .. } => close(change_set, |_| true),
             LifeCycleCommand::RecordBackup { .. } => backup_made(change_set),

@@ -133,6 +133,7 @@ persist_enum!(Cause, "cause of a task" {
     6 = Recovery;
     7 = Clock;
     8 = Signature;
+    9 = Issuer;
 });
 
 persist_enum!(Task, "task" {

@@ -463,19 +463,25 @@ impl Comparison<'_> {
             verifiers.extend(match issuer.map(|issuer| issuer.state) {
                 Some(IssuerState::Signing) => Some(Outcome::Revoked),
                 _ if issuer.is_some_and(|issuer| issuer.signs_lists) => Some(Outcome::Revoked),
-                Some(IssuerState::Retiring { .. }) => {
-                    // The root's CRL ends a removed manager's own certificate.
+                // The root's CRL ends a removed manager's own certificate.
+                Some(IssuerState::Retiring { .. })
                     if read::cert(self.after, &revocation.cert)?
-                        .is_none_or(|cert| cert.node.role != Role::Manager)
-                    {
-                        let id = revocation.cert.issuer.prefix();
-                        self.report.add(Subject::Verifier, Outcome::ListCannotGrow, id, self.now);
-                    }
-                    None
+                        .is_some_and(|cert| cert.node.role == Role::Manager) =>
+                {
+                    let is_offline = read::signing_root(self.after)?.is_some_and(|root| root.is_offline());
+                    is_offline.then_some(Outcome::ManagerUnlisted)
                 }
                 Some(IssuerState::Retired | IssuerState::Distrusted) => None,
-                None if self.signs_adopted_list(&revocation.cert.issuer)? => Some(Outcome::Revoked),
-                None => Some(Outcome::NoList),
+                None if let Some(adopted) = read::adopted_issuer(self.after, &revocation.cert.issuer)? => {
+                    Some(if adopted.key_sealed.is_empty() { Outcome::NoList } else { Outcome::Revoked })
+                }
+                None if read::adopted_cert(self.after, &revocation.cert)?.is_some() => Some(Outcome::NoList),
+                // Its manager was removed, or a restore has lost the issuer.
+                Some(IssuerState::Retiring { .. }) | None => {
+                    let id = revocation.cert.issuer.prefix();
+                    self.report.add(Subject::Verifier, Outcome::ListCannotGrow, id, self.now);
+                    None
+                }
             });
         }
         let has_other_roots = self.roots(suspects)?;

@@ -152,6 +152,8 @@ pub enum Outcome {
     NeedsNewRoot,
     /// A verifier learns of a distrusted issuer only when the root's key is online.
     RootOffline,
+    /// A verifier accepts a removed manager's certificate until the offline root lists its issuer.
+    ManagerUnlisted,
     /// A verifier learns of a revocation by OCSP only: the issuer's manager was removed, or its token is away.
     ListCannotGrow,
     /// A verifier does not learn of a revocation: the cluster lacks the key of the adopted CA.
@@ -223,6 +225,7 @@ impl Outcome {
             Outcome::ReplacesFormerRoot => "replaces_former_root",
             Outcome::NeedsNewRoot => "needs_new_root",
             Outcome::RootOffline => "root_offline",
+            Outcome::ManagerUnlisted => "manager_unlisted",
             Outcome::ListCannotGrow => "list_cannot_grow",
             Outcome::NoList => "no_list",
             Outcome::LacksList => "lacks_list",

@@ -121,6 +121,8 @@ pub struct Standings<'a> {
     roots: Option<Roots>,
     /// The issuers for nodes that the new root of an unfinished rotation has not signed. A restore had lost them.
     unsigned: BTreeSet<Sha256>,
+    /// The issuers whose CRLs need no particular manager.
+    shared: BTreeSet<Sha256>,
 }
 
 /// The roots of a cluster that has replaced its root, by key identifier.
@@ -143,12 +145,13 @@ impl<'a> Standings<'a> {
     pub fn read(view: &'a dyn View, now: UnixTime) -> Result<Standings<'a>, StoreError> {
         let mut issuers = BTreeMap::new();
         let mut signed_again = BTreeMap::new();
-        let mut unsigned = BTreeSet::new();
+        let (mut unsigned, mut shared) = (BTreeSet::new(), BTreeSet::new());
         let rotation = read::root_rotation(view)?;
         for issuer in read::all_issuers(view, now)? {
             if rotation.as_ref().is_some_and(|rotation| is_unsigned(&issuer, rotation)) {
                 unsigned.insert(issuer.key_hash);
             }
+            shared.extend(issuer.is_shared.then_some(issuer.key_hash));
             let is_needed = issuer.purpose == IssuerPurpose::Services && issuer.not_after >= now;
             let certificate = is_needed.then(|| Certificate::from_der(&issuer.der).ok()).flatten();
             if let Some(signed_at) =
@@ -192,7 +195,7 @@ impl<'a> Standings<'a> {
                     .collect(),
             }
         });
-        Ok(Standings { view, now, issuers, signed_again, roots, unsigned })
+        Ok(Standings { view, now, issuers, signed_again, roots, unsigned, shared })
     }
 
     /// Returns the active nodes whose certificates end with the former root.
@@ -327,6 +330,11 @@ impl<'a> Standings<'a> {
             }
             ServiceHolder::Manager(_) | ServiceHolder::Pod { .. } | ServiceHolder::Manual { .. } => true,
         };
+        // Nobody has to replace a manually issued certificate whose issuer and CRL outlast it.
+        let is_outlasted = matches!(cert.holder, ServiceHolder::Manual { .. })
+            && self.shared.contains(&cert.cert.issuer)
+            && matches!(issuer, IssuerState::Retiring { until } if cert.not_after <= until);
+        let issuer = if is_outlasted { IssuerState::Signing } else { issuer };
         let renew_now = renew_reason(acceptance, issuer, is_replaced, cert.renewal_requested_at.is_some());
         Ok(Standing {
             acceptance,

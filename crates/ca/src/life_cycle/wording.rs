@@ -146,7 +146,11 @@ fn describe_applications(outcome: Outcome) -> Description {
         ),
         Outcome::RootOffline => (
             "Applications will accept the distrusted intermediate CAs until the offline root signs a new CRL",
-            Some("let the root sign its CRL: certus cluster root bring-online FILE"),
+            Some("let the root sign its CRL: certus cluster root bring-online FILE --data-dir DIR"),
+        ),
+        Outcome::ManagerUnlisted => (
+            "Applications that read only CRLs will accept a removed manager's own certificate until the offline root signs a new CRL",
+            Some("let the root sign its CRL: certus cluster root bring-online FILE --data-dir DIR"),
         ),
         Outcome::ListCannotGrow => (
             "Applications that read only CRLs, such as nginx, will accept revoked certificates until they expire, because the key of their intermediate CA is gone ({})",

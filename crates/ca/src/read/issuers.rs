@@ -255,21 +255,28 @@ fn returned_issuers(view: &dyn View) -> Result<Vec<(Sha256, Sha256)>, StoreError
     Ok(lost)
 }
 
-/// Returns the valid issuers from a lost time that may be a stolen manager's: no trusted issuer on record names their manager.
-pub(crate) fn lost_without_manager(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerRef>, StoreError> {
+/// Returns the valid issuers that only workers' journals have, each with the key of its manager's oldest issuer.
+pub fn lost_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<(Sha256, IssuerRef)>, StoreError> {
     let on_record = all_issuers(view, now)?;
     let mut found = Vec::new();
     for (oldest, key_hash) in returned_issuers(view)? {
-        let accounts_for_it = |one: &IssuerView| {
-            one.key_hash == key_hash
-                || (one.key_hash == oldest && one.state.is_trusted() && one.manager.is_some())
-        };
-        if !on_record.iter().any(accounts_for_it) {
+        if on_record.iter().all(|one| one.key_hash != key_hash) {
             let not_after = issuer_certs(view, &key_hash, now)?.iter().map(|cert| cert.not_after).max();
-            found.extend(not_after.map(|not_after| IssuerRef { key_hash, not_after }));
+            found.extend(not_after.map(|not_after| (oldest, IssuerRef { key_hash, not_after })));
         }
     }
     Ok(found)
+}
+
+/// Returns the lost issuers that may be a compromised manager's: no trusted issuer on record names their manager.
+pub(crate) fn lost_without_manager(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerRef>, StoreError> {
+    let mut named = all_issuers(view, now)?;
+    named.retain(|one| one.state.is_trusted() && one.manager.is_some());
+    let lost = lost_issuers(view, now)?.into_iter();
+    Ok(lost
+        .filter(|(oldest, _)| named.iter().all(|one| one.key_hash != *oldest))
+        .map(|(_, one)| one)
+        .collect())
 }
 
 /// Returns the issuers that are not among those `on_record`, and whose manager has a distrusted one. Nodes know none

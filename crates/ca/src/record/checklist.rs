@@ -31,6 +31,8 @@ pub enum Cause {
     Clock,
     /// A company's signature was installed or removed.
     Signature,
+    /// An admin has revoked an issuer.
+    Issuer,
 }
 
 impl Cause {
@@ -49,6 +51,7 @@ impl fmt::Display for Cause {
             Cause::Rotation(_) => f.write_str("the root rotation"),
             Cause::Restore => f.write_str("the restore"),
             Cause::Recovery => f.write_str("the recovery"),
+            Cause::Issuer => f.write_str("the revocation of an intermediate CA"),
             Cause::Clock => f.write_str("the correction of the clocks"),
             Cause::Signature => f.write_str("the change of the external CA's signature"),
         }

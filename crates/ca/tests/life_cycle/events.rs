@@ -405,7 +405,8 @@ impl World {
         let target =
             if is_node { Target::Node(self.identity_of(name)) } else { Target::Cert(self.certs[cert].id) };
         let expected = match self.model.record.issuers.get(&self.model.certs[cert].issuer) {
-            None => Some(Outcome::NoList),
+            None if kind == Kind::Adopted => Some(Outcome::NoList),
+            None => Some(Outcome::ListCannotGrow),
             Some(issuers) if issuers.is_distrusted || self.model.certs[cert].not_after < self.now() => None,
             Some(issuers) if issuers.retiring_since.is_some() => {
                 (role(kind) != Some(Role::Manager)).then_some(Outcome::ListCannotGrow)

@@ -74,7 +74,7 @@ impl World {
                 // A list of an adopted CA is a file of the managers, not a row. The tests of `cluster crl --add` try this remedy.
                 (Subject::Verifier, Outcome::NoList) => {}
                 // The model distrusts all issuers of a manager together. The tests of `cert revoke --intermediate` try this remedy.
-                (Subject::Verifier, Outcome::ListCannotGrow) => {}
+                (Subject::Verifier, Outcome::ListCannotGrow | Outcome::ManagerUnlisted) => {}
                 // `withdrawal/company.rs` tries this remedy.
                 (Subject::Verifier, Outcome::TrustsSignature) => {}
                 // `finish` tries this remedy.

@@ -147,7 +147,9 @@ fn is_shown(effect: &EffectReport, all: &[EffectReport]) -> bool {
     match (&effect.subject[..], &effect.outcome[..]) {
         ("manager_port", outcome) => matches!(outcome, "revoked" | "listed"),
         // The exception says more, and would contradict this.
-        ("verifier", "revoked") => !all.iter().any(is_unlisted),
+        ("verifier", "revoked") => {
+            !all.iter().any(|other| is_unlisted(other) || other.outcome == "manager_unlisted")
+        }
         (subject, "unchanged") => subject == "verifier",
         _ => true,
     }
@@ -156,5 +158,8 @@ fn is_shown(effect: &EffectReport, all: &[EffectReport]) -> bool {
 /// Returns true if the effect says that no CRL can list a revocation now.
 pub(super) fn is_unlisted(effect: &EffectReport) -> bool {
     effect.subject == "verifier"
-        && matches!(&effect.outcome[..], "list_behind" | "list_cannot_grow" | "no_list" | "root_offline")
+        && matches!(
+            &effect.outcome[..],
+            "list_behind" | "never_listed" | "list_cannot_grow" | "no_list" | "root_offline"
+        )
 }

@@ -251,15 +251,15 @@ impl Found<'_> {
             own(Kind::RevocationsLost, message).hint(hint)
         });
         self.of_cluster(Kind::RevocationsLost, lost, None);
+        for one in &status.unlisted {
+            self.add(Kind::NotListed, vec![short_node(&one.manager)], true, restore::unlisted(one));
+        }
         if let Some(state) = &status.restore {
             let suspect = state.suspect_managers.first().map(|node| restore::suspect_manager(node));
             self.of_cluster(Kind::RestoreWaits, suspect.or_else(|| restore::waits(state)), None);
             for one in &state.roots {
                 let kind = if one.is_stolen { Kind::StolenRoot } else { Kind::FormerRoot };
                 self.add(kind, vec![format::short_hash(&one.key_hash)], true, restore::returned_root(one));
-            }
-            for one in &state.unlisted {
-                self.add(Kind::NotListed, vec![short_node(&one.manager)], true, restore::unlisted(one));
             }
             for one in state.former.iter().filter(|one| !one.has_given_way) {
                 self.add(Kind::FormerManager, vec![short_node(&one.node)], true, restore::former(one));

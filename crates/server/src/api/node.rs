@@ -181,7 +181,7 @@ impl v1::node_server::Node for Node {
                 updates,
             };
             let Err(why) = watcher.run(node_epoch, kept, reports).await;
-            let must_renew = context.publisher.current().bundle().has_distrusted(&issuer);
+            let must_renew = context.issuance.is_ended(&issuer);
             context.presence.left(
                 &node,
                 stream,

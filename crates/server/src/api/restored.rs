@@ -84,10 +84,7 @@ pub(super) fn state(
 ) -> Result<Option<v1::RestoreState>, Diagnostic> {
     let now = context.state.now();
     let read = context.state.scan(|view| {
-        let mut restores = journal::recent_restores(view, now)?;
-        let lost: Vec<SpiffeId> =
-            restores.iter().flat_map(|restore| &restore.former).map(|(node, _)| node.clone()).collect();
-        let Some(restore) = restores.pop() else { return Ok(None) };
+        let Some(restore) = journal::recent_restores(view, now)?.pop() else { return Ok(None) };
         let (revoked, recovered) = recovered(view, &restore)?;
         let first_recovered = recovered.iter().take(LISTED_MAX).map(|entry| describe(view, entry));
         let misusers = |role| {
@@ -142,13 +139,13 @@ pub(super) fn state(
             state.held_operators =
                 Some(names(held.iter().map(|one| format!("{} ({})", one.identity.id, one.grant))));
         }
-        Ok(Some((state, lost)))
+        Ok(Some(state))
     });
-    let Some((state, lost)) = read.map_err(|error| error.explain())? else { return Ok(None) };
+    let Some(state) = read.map_err(|error| error.explain())? else { return Ok(None) };
     let expected = NODES_RETURN_WITHIN.saturating_sub(context.former_managers.started.elapsed());
     Ok(Some(v1::RestoreState {
         expected_secs: u32::try_from(expected.as_secs()).unwrap_or(0),
-        unlisted: context.revocation_lists.unlisted_of(&lost).map_err(|error| error.explain())?,
+        unlisted: context.revocation_lists.never_listed().map_err(|error| error.explain())?,
         former: context.former_managers.found(),
         ..state
     }))

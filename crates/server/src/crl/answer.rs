@@ -82,12 +82,12 @@ impl RevocationLists {
         self.catalogue().is_ok_and(|catalogue| self.outdated(&catalogue).any(|ca| ca.key_hash == *issuer))
     }
 
-    /// Returns the valid certificates that are revoked, and missing in the last CRL of one of the `lost` managers.
-    pub(crate) fn unlisted_of(
-        &self,
-        lost: &[SpiffeId],
-    ) -> Result<Vec<v1::UnlistedRevocations>, MaintenanceError> {
+    /// Returns the valid certificates that are revoked, and missing in the last CRL of a removed manager.
+    pub(crate) fn never_listed(&self) -> Result<Vec<v1::UnlistedRevocations>, MaintenanceError> {
         let (catalogue, state) = (self.catalogue()?, &self.managers.state);
+        let managers = state.read(|view| certus_ca::managers(view)).map_err(MaintenanceError::State)?;
+        let lost =
+            Vec::from_iter(managers.into_iter().filter(|one| one.removed_at.is_some()).map(|one| one.node));
         let mut all = BTreeMap::<&SpiffeId, (Vec<v1::Issuer>, BTreeSet<String>, UnixTime)>::new();
         let reported = state.read(|view| certus_ca::journal::listed_by_report(view, state.now()));
         let reported = reported.map_err(MaintenanceError::State)?;
@@ -106,7 +106,7 @@ impl RevocationLists {
                 let (revocation, holder) = found.map_err(MaintenanceError::State)?;
                 let revocation = revocation.or_else(|| reported.iter().find(|one| one.cert == id).copied());
                 let holder = holder.unwrap_or_else(|| id.serial.to_string());
-                // The restore itself revokes the lost managers, and nobody has their keys.
+                // The root's CRL ends the certificates of the managers themselves.
                 let is_lost = revoked.reason == Reason::CessationOfOperation
                     && lost.iter().any(|one| one.to_string() == holder);
                 if let Some(revocation) = revocation.filter(|one| state.now() <= one.not_after && !is_lost) {

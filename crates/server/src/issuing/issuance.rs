@@ -46,7 +46,12 @@ impl Issuance {
 
     /// Returns true if the cluster no longer accepts the current issuer.
     pub(crate) fn has_ended(&self) -> bool {
-        let record = self.state.read(|view| certus_ca::issuer(view, &self.key().issuer.key_hash()));
+        self.is_ended(&self.key().issuer.key_hash())
+    }
+
+    /// Returns true if this issuer for nodes was distrusted or has retired.
+    pub(crate) fn is_ended(&self, issuer: &certus_pki::Sha256) -> bool {
+        let record = self.state.read(|view| certus_ca::issuer(view, issuer));
         record.is_ok_and(|record| record.is_some_and(|record| !record.active))
     }
 

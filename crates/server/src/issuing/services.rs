@@ -110,7 +110,8 @@ impl ServiceIssuance {
             _ => {
                 // The root or a setting may just have changed. If that fails, the current issuer still signs.
                 let ensured = self.ensure().await;
-                self.key.read().clone().ok_or_else(|| StateError::Explained(not_ready(ensured.err())))?
+                let key = self.key().filter(|_| ensured.is_ok() || !self.is_distrusted());
+                key.ok_or_else(|| StateError::Explained(not_ready(ensured.err())))?
             }
         };
         self.nodes.gate.require(issuing.issuer.certificate()).await?;
@@ -238,8 +239,10 @@ fn not_ready(cause: Option<MaintenanceError>) -> Diagnostic {
         Some(why) if is_of_token(&why) => return cannot_sign(&why),
         _ => {}
     }
-    let why =
-        Diagnostic::new(error_code::UNAVAILABLE, "this manager has no intermediate CA for applications yet");
+    let why = Diagnostic::new(
+        error_code::UNAVAILABLE,
+        "this manager has no usable intermediate CA for applications",
+    );
     cause.into_iter().fold(why, |why, cause| why.fact("because", cause.explain().message))
-        .hint("certus cluster status shows whether the root's key is offline; then: certus cluster root bring-online FILE")
+        .hint("certus cluster status shows whether the root's key is offline; then: certus cluster root bring-online FILE --data-dir DIR")
 }

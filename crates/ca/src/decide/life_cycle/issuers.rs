@@ -1,6 +1,6 @@
 //! Decides on single issuers: shares a key, retires an issuer, or distrusts it.
 
-use certus_pki::{Grant, Sha256, SpiffeId};
+use certus_pki::{Change, Grant, Sha256, SpiffeId};
 
 use crate::decide::{ChangeSet, withdraw};
 use crate::limits::ROOT_KEY_SEALED_MAX;
@@ -35,13 +35,19 @@ pub(super) fn share_key(
     Ok(())
 }
 
-/// Distrusts an issuer at an admin's request.
+/// Distrusts an issuer at an admin's request, also one that a restore has lost.
 pub(super) fn distrust(
     change_set: &mut ChangeSet<'_>,
     key_hash: &Sha256,
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
+    let lost = read::lost_issuers(change_set.view, change_set.at)?;
+    if let Some((_, issuer)) = lost.iter().find(|(_, issuer)| issuer.key_hash == *key_hash) {
+        change_set.put(Table::Meta, key::unrecorded_distrusted(key_hash), issuer);
+        change_set.change(Change::IssuerRemoved(*key_hash));
+        return Ok(());
+    }
     let issuer = find_issuer(change_set, key_hash, |issuer| issuer.state.is_trusted())?;
     if let Some(manager) = read::manager_below(change_set.view, &issuer)? {
         let why = format!(

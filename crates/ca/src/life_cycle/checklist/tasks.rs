@@ -42,7 +42,7 @@ impl List<'_> {
                 "",
             ),
             Task::SignList => step(
-                "on a manager's machine, bring the root's key online. It must sign the intermediate CAs of new managers, and the CRL that tells applications which intermediate CAs are distrusted",
+                "on a manager's machine, bring the root's key online. It must sign new intermediate CAs, and the CRL that tells applications which ones are distrusted. Until then, the cluster may issue no application certificates",
                 if in_token {
                     "certus cluster root bring-online URI --data-dir DIR"
                 } else {

@@ -1,6 +1,6 @@
 //! The effects of an event on an adopted CA.
 
-use certus_pki::{CertId, Sha256};
+use certus_pki::CertId;
 
 use super::{Comparison, Suspects};
 use crate::life_cycle::report::{Outcome, Subject};
@@ -36,10 +36,5 @@ impl Comparison<'_> {
         Ok(read::company::root_signatures(self.after)?
             .iter()
             .any(|signature| signature.cert_id() == Some(*cert)))
-    }
-
-    /// Returns true if the cluster has the key of this adopted CA.
-    pub(super) fn signs_adopted_list(&self, key_hash: &Sha256) -> Result<bool, StoreError> {
-        Ok(read::adopted_issuer(self.after, key_hash)?.is_some_and(|issuer| !issuer.key_sealed.is_empty()))
     }
 }

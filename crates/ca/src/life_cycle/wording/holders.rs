@@ -13,7 +13,7 @@ const RESTART_PODS: &str =
 const ISSUE_AGAIN: &str =
     "replace each manually issued certificate: certus cert sign --cluster, or certus cert issue --cluster";
 const REVOKED_NODE: &str = "Revoked {}. Each node refuses the certificates once it learns of the revocation";
-const TO_CHECK: &str = "{} will stay valid, and should be checked";
+const TO_CHECK: &str = "{} will not be revoked, and should be checked";
 
 pub(super) fn describe(kind: HolderKind, outcome: Outcome) -> Description {
     match (outcome, kind) {

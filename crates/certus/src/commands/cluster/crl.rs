@@ -77,7 +77,7 @@ pub(crate) async fn run(context: &Context, args: &ClusterCrl) -> Result<Exit, Di
     if answer.incomplete.iter().any(|ca| ca.manager.is_empty() && !ca.retiring) {
         context
             .terminal
-            .note("a CRL lacks the latest revocations: the managers have no leader, or the root's key is unavailable");
+            .note("a CRL lacks the latest revocations: the root's key is offline, or the managers have no leader. `certus cluster status` shows which");
     }
     let frozen = answer.incomplete.iter().filter(|ca| ca.retiring && !ca.missing);
     let frozen = Vec::from_iter(frozen.filter_map(|ca| format::full_hash(&ca.ca)));

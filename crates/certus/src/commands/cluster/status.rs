@@ -350,6 +350,10 @@ fn report_text(status: &v1::ClusterStatus) -> String {
             ),
         );
     }
+    for why in status.unlisted.iter().map(restore::unlisted) {
+        line("alert", why.message);
+        line("", why.hint.unwrap_or_default());
+    }
     if let Some(state) = &status.restore {
         if state.is_drill {
             line("drill", "this manager has no webhook, and serves no node of the real cluster".to_owned());
@@ -357,8 +361,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         let alerts = restore::waits(state)
             .into_iter()
             .chain(state.suspect_managers.iter().map(|node| restore::suspect_manager(node)))
-            .chain(state.roots.iter().map(restore::returned_root))
-            .chain(state.unlisted.iter().map(restore::unlisted));
+            .chain(state.roots.iter().map(restore::returned_root));
         for (label, why) in alerts
             .map(|why| ("alert", why))
             .chain(restore::held_admins(state).filter(|_| !state.is_pending).map(|why| ("held", why)))

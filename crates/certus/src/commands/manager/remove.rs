@@ -107,7 +107,9 @@ pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagn
     }
     // Save a remaining manager for the next command: the removed one may not know of its removal yet.
     managers.remember(context.home()?).await;
-    Ok(Exit::Done)
+    // An offline root's CRL is a task of the checklist, and a script must go on to it.
+    let is_final = |effect: &EffectReport| matches!(&effect.outcome[..], "never_listed" | "list_cannot_grow");
+    Ok(if report.effects.iter().any(is_final) { Exit::Problems } else { Exit::Done })
 }
 
 async fn removed_before(context: &Context, managers: &ManagerClient, id: &str) -> Result<Exit, Diagnostic> {

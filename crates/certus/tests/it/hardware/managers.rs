@@ -161,6 +161,9 @@ fn i10_the_roots_list_ends_an_issuer_whose_token_is_lost() {
         issuers.iter().any(|key| key["purpose"] == "services" && key["lists_frozen"] == true)
     };
     until("the status says that the token is away", is_frozen, || manager.log());
+    assert!(
+        world.line("cluster status").stdout.contains("a.example.org   is below a retiring intermediate CA")
+    );
     let remedy = &format!("cert revoke --intermediate {}", intermediate_of(&world, "a.example.org.crt"));
     let said = world.line("cert revoke a.example.org.crt");
     assert!((said.stdout + &said.stderr).contains(remedy));

@@ -1,5 +1,7 @@
 //! Events and their effects: dry runs, and the commands that concern several holders.
 
+use std::collections::BTreeMap;
+
 use certus_ca::{
     BlockTarget, Command, Effects, LifeCycleCommand, Reply, Selection, ServiceCommand, ServiceReply,
     Suspendable,
@@ -269,24 +271,31 @@ impl Cluster {
         Ok(command.into())
     }
 
-    /// Finds the trusted issuer whose key hash begins with `digits`.
-    fn find_issuer(&self, digits: &str) -> Result<Sha256, Status> {
-        let state = &self.context.state;
-        let all =
-            state.read(|view| certus_ca::all_issuers(view, state.now())).map_err(|error| refuse(&error))?;
-        let trusted = all.iter().filter(|issuer| issuer.state.is_trusted()).map(|issuer| issuer.key_hash);
-        let found =
-            Vec::from_iter(trusted.filter(|key| key.to_string().starts_with(&digits.to_ascii_lowercase())));
-        match found[..] {
-            [only] if digits.len() >= Sha256::PREFIX_DIGITS => Ok(only),
-            _ => {
-                let message = format!("`{}` is not the id of a trusted intermediate CA", shorten(digits, 64));
-                Err(refuse(&Diagnostic::new(error_code::ISSUER_NOT_ACTIVE, message).hint(format!(
-                    "give the first {} digits of its key_hash, or more: certus cluster crl --json",
-                    Sha256::PREFIX_DIGITS
-                ))))
-            }
-        }
+    /// Finds the trusted issuer with the key hash that `id` begins, or abbreviates as the status does.
+    fn find_issuer(&self, id: &str) -> Result<Sha256, Status> {
+        let (state, id) = (&self.context.state, id.to_ascii_lowercase());
+        let known = state.read(|view| {
+            let lost =
+                certus_ca::lost_issuers(view, state.now())?.into_iter().map(|(_, one)| (one.key_hash, true));
+            let all = certus_ca::all_issuers(view, state.now())?.into_iter();
+            Ok(BTreeMap::from_iter(all.map(|one| (one.key_hash, one.state.is_trusted())).chain(lost)))
+        });
+        let found = known.map_err(|error| refuse(&error))?.into_iter().filter(|(key, _)| {
+            key.short() == id || (id.len() >= Sha256::PREFIX_DIGITS && key.to_string().starts_with(&id))
+        });
+        let why = match Vec::from_iter(found)[..] {
+            [(only, true)] => return Ok(only),
+            [_] => Diagnostic::new(
+                error_code::ALREADY_REVOKED,
+                "this intermediate CA is revoked or has ended already",
+            ),
+            _ => Diagnostic::new(
+                error_code::UNKNOWN_NODE,
+                format!("`{}` is not the id of an intermediate CA", shorten(&id, 64)),
+            )
+            .hint("copy the id from a line `CA` of: certus cluster status"),
+        };
+        Err(refuse(&why))
     }
 
     /// Returns the operator and the grant that a request names.

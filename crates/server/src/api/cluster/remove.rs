@@ -192,10 +192,7 @@ fn never_listed(certs: &[CertId]) -> Option<v1::Effect> {
         count: certs.len() as u64,
         names: certs.iter().take(certus_ca::limits::PAGE_MAX).map(|cert| cert.serial.to_string()).collect(),
         text: "Applications will accept these revoked certificates until they expire, unless they use OCSP: the manager was unreachable and has not added them to its CRL".to_owned(),
-        remedy: Some(format!(
-            "start the manager before you remove it. Or {}",
-            revoke_intermediates(&Vec::from_iter(certs.iter().map(|cert| cert.issuer)))
-        )),
+        remedy: Some(revoke_intermediates(&Vec::from_iter(certs.iter().map(|cert| cert.issuer)))),
     })
 }
 

@@ -128,6 +128,7 @@ impl Cluster {
             failing_routes: Some(failing.map_err(|error| refuse(&error))?),
             cut: Some(cut),
             restore,
+            unlisted: context.revocation_lists.never_listed().map_err(|error| refuse(&error))?,
             checklist: Some(checklist),
             gaps,
             connected_count: seen.connected.len() as u64,

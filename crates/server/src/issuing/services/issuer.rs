@@ -68,12 +68,13 @@ impl ServiceIssuance {
             }
             RETRY_AFTER
         };
-        let is_distrusted = || {
-            self.key().is_some_and(|own| {
-                self.record_of(&own).is_ok_and(|record| record.is_some_and(|record| !record.active))
-            })
-        };
-        self.keeper.run(check, is_distrusted, on_failure).await;
+        self.keeper.run(check, || self.is_distrusted(), on_failure).await;
+    }
+
+    pub(super) fn is_distrusted(&self) -> bool {
+        self.key().is_some_and(|own| {
+            self.record_of(&own).is_ok_and(|record| record.is_some_and(|record| !record.active))
+        })
     }
 
     /// Makes sure that there is an issuer, with the cluster's URL and key type, signed by the root that signs

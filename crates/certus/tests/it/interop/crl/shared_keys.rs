@@ -3,7 +3,7 @@
 use test_requirements::has_program;
 
 use crate::support::cluster::Group;
-use crate::support::cluster::issuers::take_root_offline;
+use crate::support::cluster::issuers::{intermediate_of, take_root_offline};
 use crate::support::harness::{World, until};
 
 /// Returns OpenSSL's verdict on a certificate, with the roots and CRLs that a manager serves.
@@ -96,6 +96,34 @@ fn i10_a_revocation_is_listed_while_its_signer_is_down_and_after_it_was_removed(
     revoke_both(&group, 2);
     expect_both(&group, &["m1", "m2"], 2, "certificate revoked");
     expect_both(&group, &["m1", "m2"], 3, ".crt: OK");
+    let status = group.world.line("cluster status").stdout;
+    assert!(!status.contains("app-3"), "nobody has to replace it: {status}");
+}
+
+#[test]
+fn i10_the_roots_list_ends_an_issuer_that_is_newer_than_the_backup() {
+    if !has_program("openssl") {
+        return;
+    }
+    let mut group = Group::of_one(&[]);
+    let _witness = group.worker("db");
+    group.world.write_secret("pass", "a passphrase for this test");
+    group.world.line("cluster backup night.backup --data-dir m1 --passphrase-file pass").ok();
+    issue(&group, "m1", "ann");
+    group.world.line("block add worker/nobody --wait").ok();
+    group.kill("m1");
+    group.world.shell("rm -r m1").ok();
+    group.world.line("cluster restore night.backup --data-dir m1 --passphrase-file pass").ok();
+    group.start("m1");
+    until("the worker has reported", || group.world.line("cluster crl").code == 0, || group.logs());
+
+    let said = group.world.line("cert revoke ann.crt");
+    let remedy = format!("cert revoke --intermediate {}", intermediate_of(&group.world, "ann.crt"));
+    assert!(said.code == 3 && said.stdout.contains(&remedy), "{}{}", said.stdout, said.stderr);
+    group.world.line(&remedy).ok();
+    // An application may have kept the last CRL of the lost issuer.
+    group.world.shell("sed '1,/END/d' ann.crt > issuer.crt").ok();
+    expect(&group, &["m1"], "issuer", "certificate revoked");
 }
 
 #[test]
@@ -161,7 +189,12 @@ fn i12_with_an_offline_root_a_revocation_that_no_list_has_names_the_way_out() {
     both_kinds(&group, "m3", &[1]);
     group.kill("m3");
     group.leader();
-    group.world.line("manager remove m3 --yes").ok();
+    let said = group.world.line("manager remove m3 --yes").ok().stdout;
+    assert!(
+        said.contains("own certificate until the offline root") && !said.contains("will refuse"),
+        "{said}"
+    );
+    assert!(!group.world.line("cluster status").stdout.contains("may accept"));
     group.world.line("cert revoke app-1").ok();
     expect(&group, &["m1"], "app-1", "certificate revoked");
 
@@ -170,13 +203,31 @@ fn i12_with_an_offline_root_a_revocation_that_no_list_has_names_the_way_out() {
     expect(&group, &["m1"], "web-1", ".crt: OK");
     let (_, way_out) =
         said.stdout.lines().find_map(|line| line.split_once(": certus cert revoke --inter")).unwrap();
+    assert!(group.world.line("cluster status").stdout.contains(way_out));
+    let said = group.world.line("cert revoke --intermediate m3").failed(1, "CT-2202").stderr;
+    assert!(said.contains("certus cluster status"), "{said}");
     assert_eq!(
         group.world.line(&format!("cert revoke --inter{way_out}")).code,
         3,
         "the root cannot sign yet"
     );
+    group.world.line(&format!("cert revoke --inter{way_out}")).failed(1, "CT-2214");
+    let status = group.world.line("cluster status").stdout;
+    assert!(
+        status.contains("after the revocation of an intermediate CA") && !status.contains(way_out),
+        "{status}"
+    );
     group.world.line("cluster root bring-online root.key --data-dir m1 --passphrase-file root.pass").ok();
     expect(&group, &["m1", "m2"], "web-1", "verification failed");
+}
+
+#[test]
+fn after_a_compromise_an_application_certificate_names_the_offline_root() {
+    let group = Group::of_three();
+    take_root_offline(&group.world);
+    group.world.line("manager remove m3 --compromised --yes").ok();
+    let said = group.world.line("cert issue --cluster --role client ann").failed(1, "CT-2212").stderr;
+    assert!(said.contains("bring-online"), "{said}");
 }
 
 #[test]
