@@ -18,7 +18,7 @@ use crate::decide::execute;
 use crate::plan::separate_refusal;
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, Permit};
 use crate::record::{
-    AdmissionRule, AuditRecord, NodeRecord, Selection, ServiceToken, Suspendable, TokenRecord,
+    AdmissionRule, AuditRecord, NodeRecord, Selection, ServiceToken, Suspendable, Task, TokenRecord,
 };
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
@@ -471,7 +471,11 @@ impl Comparison<'_> {
                     let is_offline = read::signing_root(self.after)?.is_some_and(|root| root.is_offline());
                     is_offline.then_some(Outcome::ManagerUnlisted)
                 }
-                Some(IssuerState::Retired | IssuerState::Distrusted) => None,
+                Some(IssuerState::Distrusted) => read::open_tasks(self.after)?
+                    .iter()
+                    .any(|open| open.task == Task::SignList)
+                    .then_some(Outcome::RootOffline),
+                Some(IssuerState::Retired) => None,
                 None if let Some(adopted) = read::adopted_issuer(self.after, &revocation.cert.issuer)? => {
                     Some(if adopted.key_sealed.is_empty() { Outcome::NoList } else { Outcome::Revoked })
                 }

@@ -50,11 +50,9 @@ pub(super) fn distrust(
     }
     let issuer = find_issuer(change_set, key_hash, |issuer| issuer.state.is_trusted())?;
     if let Some(manager) = read::manager_below(change_set.view, &issuer)? {
-        let why = format!(
-            "the manager {0} has its own certificate from this intermediate CA. Remove it first: certus manager remove {0}",
-            manager.id
-        );
-        return Err(Refusal::NotPermitted { by: by.clone(), why }.into());
+        let actual = format!("that of {0}, which `certus manager remove {0}` ends", manager.id);
+        let allowed = "one that has not signed the certificate of a present manager";
+        return Err(Refusal::out_of_bounds("intermediate CA", allowed, actual).into());
     }
     withdraw::issuer(change_set, &issuer, true)
 }

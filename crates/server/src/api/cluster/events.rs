@@ -293,7 +293,7 @@ impl Cluster {
                 error_code::UNKNOWN_NODE,
                 format!("`{}` is not the id of an intermediate CA", shorten(&id, 64)),
             )
-            .hint("copy the id from a line `CA` of: certus cluster status"),
+            .hint("copy the id from a line `CA` or an alert of: certus cluster status"),
         };
         Err(refuse(&why))
     }

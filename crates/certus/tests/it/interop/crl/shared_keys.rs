@@ -225,7 +225,9 @@ fn i12_with_an_offline_root_a_revocation_that_no_list_has_names_the_way_out() {
 fn after_a_compromise_an_application_certificate_names_the_offline_root() {
     let group = Group::of_three();
     take_root_offline(&group.world);
+    group.world.line("cert issue --cluster --role client bob").ok();
     group.world.line("manager remove m3 --compromised --yes").ok();
+    assert_eq!(group.world.line("cert revoke bob.crt").code, 3, "only the root's CRL can end it");
     let said = group.world.line("cert issue --cluster --role client ann").failed(1, "CT-2212").stderr;
     assert!(said.contains("bring-online"), "{said}");
 }
