@@ -195,9 +195,18 @@ impl IssuerKeeper {
     }
 
     fn keys_to_share(&self) -> Result<Vec<Sha256>, StateError> {
-        let state = &self.managers.state;
-        let all = state.read(|view| certus_ca::keys_to_share(view, &self.managers.own, state.now()))?;
-        Ok(all.iter().filter(|issuer| issuer.purpose == self.purpose).map(|issuer| issuer.key_hash).collect())
+        let (state, own) = (&self.managers.state, &self.managers.own);
+        let mut due = state.read(|view| certus_ca::keys_to_share(view, own, state.now()))?;
+        due.retain(|issuer| issuer.purpose == self.purpose);
+        if self.purpose == IssuerPurpose::Nodes && !due.is_empty() {
+            // The certificate of a new manager may yet move to any of its issuers.
+            let signer = state.read(|view| certus_ca::node(view, own))?.map(|node| node.newest.issuer);
+            let is_own = |one: &IssuerView| Some(one.key_hash) == signer && one.manager.as_ref() == Some(own);
+            if !self.recorded(state.now())?.iter().any(is_own) {
+                due.clear();
+            }
+        }
+        Ok(due.iter().map(|issuer| issuer.key_hash).collect())
     }
 
     /// Puts the keys that are due into the log. The caller holds the lock.

@@ -135,7 +135,7 @@ fn with_an_offline_root_the_steps_bring_its_key_online_and_take_it_away_again() 
     group.world.line("cluster root take-offline root.key --data-dir m1 --passphrase-file pass").ok();
     // The attacker has the shared key that signed this certificate.
     assert!(names(&steal_m3(&mut group)).contains(&"services"));
-    group.world.line("cert revoke before").ok();
+    assert_eq!(group.world.line("cert revoke before").code, 3, "the root's CRL must end it");
     let taken = follow(&mut group, "");
     let order = [
         "check-managers",

@@ -89,6 +89,9 @@ async fn former_and_undone_roots_keep_their_lists_and_clients_are_asked_to_renew
 
     rotate(&cluster, Step::Begin).await;
     let newest = obtain(&account, "web.apps.internal").await.unwrap();
+    // The first root signs no CRL after the rotation has finished.
+    let is_ended = async || judge.verify(cluster.manager(), &below_undone.chain).await.contains("revoked");
+    eventually("the undone root's cross-certificate is revoked", is_ended).await;
     rotate(&cluster, Step::Finish).await;
     cluster.join_manager("m2").await;
     for manager in [cluster.manager(), cluster.other("m2")] {
@@ -96,8 +99,7 @@ async fn former_and_undone_roots_keep_their_lists_and_clients_are_asked_to_renew
             eventually("the first root file works", async || judge.verify(manager, chain).await == "OK")
                 .await;
         }
-        let is_ended = async || judge.verify(manager, &below_undone.chain).await.contains("revoked");
-        eventually("the undone root's cross-certificate is revoked", is_ended).await;
+        assert!(judge.verify(manager, &below_undone.chain).await.contains("revoked"));
     }
 }
 
