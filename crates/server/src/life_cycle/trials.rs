@@ -12,6 +12,7 @@ use certus_pki::{Certificate, Purpose, UnixTime, error_code};
 
 use crate::context::ManagerContext;
 use crate::context::health::Health;
+use crate::issuing::issuance::REPLACED_WITHIN;
 use crate::keys::signing_root::SigningRoot;
 use crate::state::replicated_state::StateError;
 
@@ -74,8 +75,11 @@ fn try_issuing(
         }
         None => {}
     }
-    let state = issuers.iter().find(|one| one.key_hash == issuing.issuer.key_hash()).map(|one| one.state);
-    if state != Some(IssuerState::Signing) {
+    let recorded = issuers.iter().find(|issuer| issuer.key_hash == issuing.issuer.key_hash());
+    if is_being_replaced(recorded.and_then(|issuer| issuer.ended_at), now) {
+        return Ok(());
+    }
+    if recorded.map(|issuer| issuer.state) != Some(IssuerState::Signing) {
         let why = Diagnostic::new(
             error_code::ISSUER_NOT_ACTIVE,
             "the cluster does not accept certificates from its intermediate CA",
@@ -97,6 +101,11 @@ fn try_issuing(
             "check the clocks: certus cluster clock. If they are right: certus cluster root rotate --compromised",
         )
     })
+}
+
+/// Returns true if an intermediate ended only a moment ago. The manager is making its successor, and requests wait for that.
+fn is_being_replaced(ended_at: Option<UnixTime>, now: UnixTime) -> bool {
+    ended_at.is_some_and(|ended_at| now.secs_since(ended_at).unsigned_abs() <= REPLACED_WITHIN.as_secs())
 }
 
 fn check_validity(
@@ -153,4 +162,19 @@ fn try_root(context: &ManagerContext, cluster: &ClusterState, root: &SigningRoot
         )
         .hint(crate::root::data_key::WAY_OUT)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ended_intermediate_is_a_fault_only_after_the_time_for_its_replacement() {
+        let now = UnixTime::from_secs(1_000);
+        for (ended_at, expected) in
+            [(None, false), (Some(1_000), true), (Some(996), true), (Some(995), false)]
+        {
+            assert_eq!(is_being_replaced(ended_at.map(UnixTime::from_secs), now), expected, "{ended_at:?}");
+        }
+    }
 }

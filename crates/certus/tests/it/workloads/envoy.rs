@@ -118,10 +118,12 @@ static_resources:
     wait("Envoy accepts the new root", &|| is_served("web"));
 
     std::fs::copy(site.world.path("web.pem"), site.world.path("stolen.pem")).unwrap();
-    let stolen = site.save("web").x509_svid_key;
+    let stolen = ["web", "db"].map(|workload| (workload, site.save(workload).x509_svid_key));
     site.run("cluster root rotate --compromised --yes").ok();
     wait("Envoy refuses the stolen root", &|| !is_served("stolen"));
-    wait("the workload has renewed", &|| site.save("web").x509_svid_key != stolen && is_served("web"));
+    for (workload, key) in stolen {
+        wait("the workload has renewed", &|| site.save(workload).x509_svid_key != key && is_served("web"));
+    }
 
     assert_eq!(manager.end(), 0);
     drop(first);
