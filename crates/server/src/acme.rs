@@ -48,6 +48,9 @@ use crate::throttle::rate_limit::RateLimit;
 
 /// The maximum size of a request. A request with a hundred names and an RSA key has about 12 KiB.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
+/// What a valid request of an account returns to the allowance of its network: itself, and one request for a nonce or
+/// the directory, which cannot be signed.
+const CALLS_PER_ACCOUNT_REQUEST: u32 = 2;
 /// The longest `Host` header: a name of 253 characters and a port.
 const HOST_BYTES_MAX: usize = 260;
 /// The certificate profiles that clients can order, with their descriptions.
@@ -125,14 +128,25 @@ impl AcmeServer {
         })
     }
 
+    /// Returns true if the request names an account that this manager knows.
+    fn names_account(&self, urls: &Urls, request: &SignedRequest) -> bool {
+        let Sender::Account(url) = &request.sender else { return false };
+        let id = urls.account_id(url).and_then(|id| id.parse::<AccountId>().ok());
+        id.is_some_and(|id| {
+            matches!(self.state().read(|view| certus_ca::service_account(view, &id)), Ok(Some(_)))
+        })
+    }
+
     /// Answers a signed request.
     async fn answer(
         self: &Arc<Self>,
+        from: ClientAddress,
         urls: &Urls,
         uri: &Uri,
         headers: &HeaderMap,
         body: Result<Bytes, BytesRejection>,
     ) -> Result<Answer, Problem> {
+        let allowance = self.check_rate(from);
         let body = body.map_err(|rejected| {
             Problem::malformed("the request cannot be read").with_status(rejected.status().as_u16())
         })?;
@@ -142,7 +156,12 @@ impl AcmeServer {
             let detail = "the content type must be application/jose+json";
             return Err(Problem::malformed(detail).with_status(415));
         }
-        let request = SignedRequest::read(&body)?;
+        let request = SignedRequest::read(&body);
+        // An account has its own limits. cert-manager would fail its order at a 429, and wait for an hour.
+        if !request.as_ref().is_ok_and(|request| self.names_account(urls, request)) {
+            allowance?;
+        }
+        let request = request?;
         let resource =
             uri.path_and_query().and_then(|path| path.as_str().strip_prefix("/acme/")).unwrap_or_default();
         if request.url != urls.of(resource) {
@@ -166,6 +185,9 @@ impl AcmeServer {
         };
         // After the signature check, so that only an authenticated sender can spend a nonce.
         self.use_nonce(request.nonce.as_deref()).await?;
+        if client.is_some() {
+            self.rate.give_back(from.0.ip(), CALLS_PER_ACCOUNT_REQUEST);
+        }
         if let Some((secret, rest)) = SecretUrl::split(resource) {
             return match rest {
                 "new-account" => self.new_account(urls, &request, Some(&secret)).await,
@@ -365,9 +387,9 @@ async fn signed(
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
 ) -> Response {
-    let answer = match server.check_rate(client).and_then(|()| urls_of(&headers)) {
+    let answer = match urls_of(&headers) {
         Ok(urls) => {
-            let answer = server.answer(&urls, &uri, &headers, body).await;
+            let answer = server.answer(client, &urls, &uri, &headers, body).await;
             answer.unwrap_or_else(Answer::from).with_link(&urls.of("directory"), "index")
         }
         Err(problem) => Answer::from(problem),

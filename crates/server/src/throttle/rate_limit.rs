@@ -69,6 +69,13 @@ impl RateLimit {
             Err(Duration::from_secs_f64((1.0 - bucket.left) / PER_SECOND))
         }
     }
+
+    /// Returns calls to the allowance of `address`, whose caller has authenticated since.
+    pub(crate) fn give_back(&self, address: IpAddr, calls: u32) {
+        if let Some(bucket) = self.buckets.lock().get_mut(&Network::of(address)) {
+            bucket.left = (bucket.left + f64::from(calls)).min(BURST);
+        }
+    }
 }
 
 impl fmt::Display for Network {
