@@ -12,6 +12,7 @@ use std::time::Duration;
 use certus_node::programs::{CheckSpec, Probe};
 use certus_pki::inspect::Details;
 use certus_pki::{Diagnostic, Explain, UnixTime, defaults, error_code};
+use certus_runtime::net::lookup_timeout;
 use clap::ValueEnum;
 use parking_lot::Mutex;
 use rustls::client::ResolvesClientCert;
@@ -90,7 +91,7 @@ async fn fetch_with(
     verifier: Arc<danger::AcceptAnyServer>,
 ) -> Result<ServerInfo, Diagnostic> {
     let limit = Duration::from_secs(defaults::HANDSHAKE_TIMEOUT.secs().into());
-    match tokio::time::timeout(limit, handshake(target, verifier)).await {
+    match lookup_timeout::timeout(limit, handshake(target, verifier)).await {
         Ok(fetched) => fetched,
         Err(_) => {
             let address = &target.address;

@@ -348,7 +348,7 @@ async fn within<T>(
     failover: &Failover,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, ApiError> {
-    match tokio::time::timeout(failover.call.limit, call).await {
+    match failover.call.begun.timeout(failover.call.limit, call).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
         Ok(Err(status)) => Err(failed(failover, &status)),
         Err(_) => Err(timed_out(failover)),

@@ -1,10 +1,12 @@
-//! Sockets: listening within limits, connecting, HTTP/1.1 and QUIC endpoints.
+//! Sockets: listening within limits, resolving, connecting, HTTP/1.1 and QUIC endpoints.
 
 pub mod connect;
 #[cfg(feature = "http1")]
 pub mod http1;
 pub mod listen;
+pub mod lookup_timeout;
 #[cfg(feature = "quic")]
 pub mod quic_endpoint;
+pub mod resolve;
 #[cfg(feature = "quic")]
 pub mod yield_first;

@@ -14,6 +14,7 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::escape::shorten;
 use certus_pki::{Bundle, Epoch, Root, error_code};
 use certus_runtime::net::http1::resolve_location;
+use certus_runtime::net::lookup_timeout;
 use certus_tls::{Clock, Credentials, Publisher, Snapshot};
 use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
@@ -206,7 +207,7 @@ pub(crate) fn shown(url: &Uri) -> String {
 async fn with_timeout<T>(url: &str, request: BoxFuture<'_, Result<T, Diagnostic>>) -> Result<T, HttpsError> {
     let timed_out =
         || Diagnostic::new(error_code::UNREACHABLE, format!("no answer within {} s", TIMEOUT.as_secs()));
-    let sent = tokio::time::timeout(TIMEOUT, request).await.unwrap_or_else(|_| Err(timed_out()));
+    let sent = lookup_timeout::timeout(TIMEOUT, request).await.unwrap_or_else(|_| Err(timed_out()));
     sent.map_err(|mut why| {
         why.facts.insert(0, ("URL".to_owned(), url.to_owned()));
         HttpsError(Box::new(why))

@@ -19,6 +19,7 @@ pub use userinfo::with_userinfo;
 use std::time::Duration;
 
 use certus_pki::{Diagnostic, error_code};
+use certus_runtime::net::lookup_timeout;
 
 fn no_token(message: impl Into<String>) -> Diagnostic {
     Diagnostic::new(error_code::NO_OIDC_TOKEN, message)
@@ -40,7 +41,7 @@ async fn within<T, F: Future<Output = Result<T, Diagnostic>>>(
     };
     let timed_out =
         |_| Diagnostic::new(error_code::UNREACHABLE, format!("no answer within {} s", limit.as_secs()));
-    tokio::time::timeout(limit, attempts).await.map_err(timed_out)?
+    lookup_timeout::timeout(limit, attempts).await.map_err(timed_out)?
 }
 
 /// Encodes parameters for a query or a form.

@@ -12,6 +12,7 @@ use certus_client::files::StoredInfo;
 use certus_client::operator::PAGE;
 use certus_pki::{Bundle, Diagnostic, Explain, Rejection, Role, UnixTime, defaults, error_code};
 use certus_runtime::clock::system_clock;
+use certus_runtime::net::lookup_timeout;
 use certus_tls::{Clock, HandshakeError, Identity, Publisher, Snapshot};
 use certus_wire::v1;
 use futures_util::future::join_all;
@@ -165,8 +166,7 @@ async fn drop_names_of_kubernetes(answers: &mut Vec<ManagerReply>, named: &[Stri
     let failed =
         answers.iter().filter(|one| one.info.is_err() && is_service(one) && !named.contains(&one.address));
     let lookups = failed.map(|answer| answer.address.clone()).map(|address| async move {
-        let found = tokio::time::timeout(ANSWER_WITHIN, tokio::net::lookup_host(address.clone())).await;
-        (!matches!(found, Ok(Ok(_)))).then_some(address)
+        certus_runtime::net::resolve::resolve(&address).await.is_err().then_some(address)
     });
     let unresolved: Vec<String> = join_all(lookups).await.into_iter().flatten().collect();
     answers.retain(|answer| !unresolved.contains(&answer.address));
@@ -287,7 +287,7 @@ async fn info_and_clock(api: &Api) -> (Result<v1::InfoReply, ApiError>, Option<i
     let clock = system_clock();
     let before = clock();
     let late = || ApiError::Deadline { limit: ANSWER_WITHIN, addresses: api.addresses() };
-    let info = tokio::time::timeout(ANSWER_WITHIN, api.info()).await.unwrap_or_else(|_| Err(late()));
+    let info = lookup_timeout::timeout(ANSWER_WITHIN, api.info()).await.unwrap_or_else(|_| Err(late()));
     // The clock has a resolution of one second. The midpoint of the call is the best estimate.
     let middle = before.secs() + clock().secs_since(before) / 2;
     let ahead = info.as_ref().ok().map(|info| info.now - middle);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use certus_client::operator::ManagerClient;
 use certus_client::view::steps;
+use certus_runtime::net::lookup_timeout;
 use certus_server::EffectReport;
 use certus_wire::v1;
 use serde::Serialize;
@@ -42,7 +43,7 @@ pub(crate) fn data(steps: &[v1::Step]) -> Vec<StepData> {
 
 /// Returns the steps after an event. That is committed, so a failure here only leaves them out.
 pub(crate) async fn fetch(managers: &ManagerClient) -> v1::Checklist {
-    let status = tokio::time::timeout(STATUS_WITHIN, managers.status()).await;
+    let status = lookup_timeout::timeout(STATUS_WITHIN, managers.status()).await;
     status.ok().and_then(|status| status.ok()?.checklist).unwrap_or_default()
 }
 

@@ -75,7 +75,9 @@ impl Target {
             None => return Ok(None),
         };
         let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        // The final dot of an absolute name is for the resolver. SNI and SANs have none (RFC 6066 3).
+        let host = host.strip_suffix('.').unwrap_or(host).to_owned();
         let server_name = ask.server_name.clone().unwrap_or(host);
         Ok(Some(Target { address, server_name, starttls: ask.starttls.or(starttls), ca_bundle }))
     }

@@ -7,6 +7,7 @@ use certus_pki::token::Pin;
 use certus_pki::{Certificate, Csr, NodeId, PrivateKey, Role, UnixTime, defaults, error_code};
 use certus_runtime::boxed;
 use certus_runtime::clock::duration;
+use certus_runtime::net::lookup_timeout;
 use certus_tls::Clock;
 use certus_wire::v1;
 
@@ -199,7 +200,7 @@ async fn request_at(
     code: &str,
 ) -> Result<v1::LoginReply, JoinError> {
     let limit = duration(defaults::CALL_TIMEOUT);
-    let exchange = tokio::time::timeout(limit, async {
+    let exchange = lookup_timeout::timeout(limit, async {
         let tcp = connect_manager(address).await.map_err(|error| not_connected(address, &error))?;
         let (mut client, _) = connect_bootstrap(tcp, address, request.pin, (request.clock)()).await?;
         if code.is_empty() {

@@ -14,6 +14,7 @@ use certus_pki::{CaPlan, Certificate, Sha256, SpiffeId, defaults};
 use certus_runtime::clock::duration;
 use certus_runtime::metrics::{Metrics, Side};
 use certus_runtime::net::connect::{TCP_CONNECT_TIMEOUT, connect, first_of, tune};
+use certus_runtime::net::lookup_timeout::Stopwatch;
 use certus_tls::{Client, HandshakeError, TlsStream, explain_read_error};
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
@@ -21,7 +22,6 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
@@ -58,7 +58,7 @@ impl Dialer {
         identity: u64,
         failed: &mut Vec<Tried>,
     ) -> Option<Connection> {
-        let started = Instant::now();
+        let started = Stopwatch::start();
         let (address, tcp) = connect_any(addresses, limit, failed).await?;
         let is_next = |other: &&String| {
             self.races_handshakes && **other != address && failed.iter().all(|tried| tried.address != **other)
@@ -71,7 +71,7 @@ impl Dialer {
         // Together they get as long as one after the other.
         let total = limit * (1 + others.len() as u32);
         let outcome = tokio::select! {
-            outcome = self.handshake(tcp, &address, started, total, identity) => outcome,
+            outcome = self.handshake(tcp, &address, &started, total, identity) => outcome,
             Some(connection) = another, if !others.is_empty() => Ok(connection),
         };
         match outcome {
@@ -87,7 +87,7 @@ impl Dialer {
         &self,
         tcp: TcpStream,
         address: &str,
-        started: Instant,
+        started: &Stopwatch,
         limit: Duration,
         identity: u64,
     ) -> Result<Connection, Cause> {
@@ -263,9 +263,9 @@ pub(super) async fn connect_any(
     limit: Duration,
     failed: &mut Vec<Tried>,
 ) -> Option<(String, TcpStream)> {
-    let deadline = Instant::now() + limit;
+    let started = &Stopwatch::start();
     let attempt = |address: String| async move {
-        let left = deadline.saturating_duration_since(Instant::now());
+        let left = limit.saturating_sub(started.elapsed());
         match connect(&address, left.min(TCP_CONNECT_TIMEOUT)).await {
             Ok(tcp) => {
                 tune_manager(&tcp);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{ErrorCode, error_code};
-use certus_runtime::net::connect::{is_unresolved, resolve_hint};
+use certus_runtime::net::resolve::{is_unresolved, resolve_hint};
 use certus_tls::{Cut, HandshakeError, explain_source};
 use certus_wire::status::{from_status, is_passing};
 use tonic::Status;

@@ -16,9 +16,9 @@ use std::time::Duration;
 use certus_pki::backoff::Backoff;
 use certus_pki::defaults;
 use certus_runtime::clock::{duration, jitter};
+use certus_runtime::net::lookup_timeout::Stopwatch;
 use http::{Request, Response};
 use parking_lot::Mutex;
-use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -50,7 +50,7 @@ pub struct Failover {
 
 /// A call in progress.
 pub(super) struct Call {
-    begun: Instant,
+    pub(super) begun: Stopwatch,
     pub(super) limit: Duration,
     outcome: Mutex<CallOutcome>,
 }
@@ -67,7 +67,7 @@ struct CallOutcome {
 
 impl Call {
     pub(super) fn within(limit: Duration) -> Call {
-        Call { begun: Instant::now(), limit, outcome: Mutex::default() }
+        Call { begun: Stopwatch::start(), limit, outcome: Mutex::default() }
     }
 
     fn left(&self) -> Duration {

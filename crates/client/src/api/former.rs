@@ -4,6 +4,7 @@ use certus_pki::pin::PinError;
 use certus_pki::token::Pin;
 use certus_pki::{ClusterName, Sha256};
 use certus_runtime::boxed;
+use certus_runtime::net::lookup_timeout;
 use certus_tls::{Clock, HandshakeError, connect_pinned};
 use certus_wire::v1;
 
@@ -34,7 +35,7 @@ pub async fn ask_to_give_way(
         }
         None
     };
-    tokio::time::timeout(DIAL_MAX, ask).await.ok().flatten()
+    lookup_timeout::timeout(DIAL_MAX, ask).await.ok().flatten()
 }
 
 /// Returns true if a manager of a cluster with this name answers at `address`, below whatever root. A

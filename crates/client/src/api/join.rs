@@ -16,6 +16,7 @@ use certus_pki::{
 };
 use certus_runtime::boxed;
 use certus_runtime::clock::{duration, jitter};
+use certus_runtime::net::lookup_timeout;
 use certus_tls::{Clock, HandshakeError, connect_pinned};
 use certus_wire::{MESSAGE_BYTES_MAX, credentials_from_wire, v1};
 use tokio::net::TcpStream;
@@ -277,7 +278,7 @@ pub async fn successor_root(
             let tcp = connect_manager(address).await.ok()?;
             Some(connect_pinned(tcp, pin, vec![ALPN.to_vec()], clock()).await.map(|(_, manager)| manager))
         };
-        tokio::time::timeout(DIAL_MAX, handshake).await.ok().flatten()
+        lookup_timeout::timeout(DIAL_MAX, handshake).await.ok().flatten()
     };
     for address in addresses {
         let presented = match verify(address, pin).await {

@@ -4,6 +4,7 @@ use certus_pki::defaults::CALL_TIMEOUT;
 use certus_pki::token::Pin;
 use certus_runtime::boxed;
 use certus_runtime::clock::duration;
+use certus_runtime::net::lookup_timeout;
 use certus_tls::Credentials;
 use certus_wire::v1;
 
@@ -48,5 +49,5 @@ pub async fn return_journal(
         Err(last)
     };
     let timed_out = |_| JoinError::Api(ApiError::Deadline { limit, addresses: addresses.to_vec() });
-    tokio::time::timeout(limit, send).await.map_err(timed_out)?
+    lookup_timeout::timeout(limit, send).await.map_err(timed_out)?
 }

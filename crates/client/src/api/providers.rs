@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use certus_pki::ClusterName;
 use certus_pki::token::Pin;
+use certus_runtime::net::lookup_timeout::timeout;
 use certus_tls::Clock;
 use certus_wire::v1;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::dial::connect_manager;
 use super::failover::DIAL_MAX;

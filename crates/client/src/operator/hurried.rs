@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use certus_runtime::net::connect::first_of;
+use certus_runtime::net::lookup_timeout;
 
 use super::ManagerClient;
 use crate::api::Api;
@@ -22,14 +23,14 @@ impl ManagerClient {
         };
         let several = if addresses.len() > 1 { addresses.len() } else { 0 };
         let chosen =
-            tokio::time::timeout(CHOSEN_WITHIN, first_of(0..several, attempt, &mut Vec::new())).await;
+            lookup_timeout::timeout(CHOSEN_WITHIN, first_of(0..several, attempt, &mut Vec::new())).await;
         ManagerClient { api: chosen.ok().flatten().unwrap_or_else(|| self.api.clone()), ..self.clone() }
     }
 
     /// Asks the only known manager for the others, while it answers.
     pub async fn learn_other_managers(&self) {
         if self.api.addresses().len() == 1
-            && let Ok(Ok(listed)) = tokio::time::timeout(CHOSEN_WITHIN, self.hurried().list()).await
+            && let Ok(Ok(listed)) = lookup_timeout::timeout(CHOSEN_WITHIN, self.hurried().list()).await
         {
             self.api.learn(&Vec::from_iter(listed.managers.into_iter().map(|manager| manager.address)));
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use certus_pki::{Csr, Diagnostic, Explain, UnixTime, error_code};
 use certus_runtime::clock::system_clock;
+use certus_runtime::net::lookup_timeout;
 use certus_wire::v1;
 
 use super::{CallResult, ManagerClient};
@@ -34,7 +35,7 @@ impl ManagerClient {
 
     /// Saves the managers' addresses after a login, whose manager may be gone at the first command.
     pub async fn connect_and_remember(&self, home: &Home) {
-        if let Ok(Ok(listed)) = tokio::time::timeout(CONNECT_WITHIN, self.list()).await {
+        if let Ok(Ok(listed)) = lookup_timeout::timeout(CONNECT_WITHIN, self.list()).await {
             self.keep(home, listed, system_clock()()).await;
         }
     }

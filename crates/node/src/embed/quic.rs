@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use certus_pki::{Diagnostic, Explain, error_code};
 use certus_runtime::boxed;
 use certus_runtime::metrics::Side;
-use certus_runtime::net::connect::{RESOLVE_TIMEOUT, first_of, resolve, unreachable};
+use certus_runtime::net::connect::{first_of, unreachable};
 use certus_runtime::net::listen::sockets::Inherited;
 use certus_runtime::net::listen::{
     ConnectionLimit, ConnectionSlot, ENDED_QUIC_MAX, HandshakeLimit, UNVALIDATED_QUIC_MAX, open_all,
 };
 use certus_runtime::net::quic_endpoint::{dialing_endpoint, quic_endpoint};
+use certus_runtime::net::resolve::resolve;
 use certus_tls::quic::{QuicConnection, explain_quic_close};
 use certus_tls::{Cut, HandshakeError, Server};
 use quinn::{ConnectionError, Incoming, RecvStream, SendStream, VarInt};
@@ -165,7 +166,7 @@ impl Connector {
         let key = format!("quic {address}");
         let Destination { address, ca_bundle } = &Destination::read(address)?;
         let (host, port) = host_and_port(address)?;
-        let found = resolve((host, port), RESOLVE_TIMEOUT).await;
+        let found = resolve(&certus_pki::host_port::join(host, port)).await;
         let found =
             found.map_err(|error| EndpointError::Unreachable(unreachable("the peer", address, &error)))?;
         let dialer = self.or_alpn(ALPN).dialer(&key, host, ca_bundle.as_deref()).await?;

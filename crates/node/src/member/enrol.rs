@@ -22,6 +22,7 @@ use certus_pki::{
 };
 use certus_runtime::boxed;
 use certus_runtime::metrics::Metrics;
+use certus_runtime::net::lookup_timeout;
 use certus_runtime::ownership::Ownership;
 use certus_sources::oidc::OidcSource;
 use certus_tls::{Clock, HandshakeError};
@@ -246,7 +247,7 @@ async fn ask_managers(
     // Any node may make this call, and it changes nothing.
     let call =
         api.cluster(async |mut cluster| cluster.list_managers(v1::ListManagersRequest::default()).await);
-    Some(tokio::time::timeout(CHECK_TIMEOUT, call).await.ok()?.map(drop))
+    Some(lookup_timeout::timeout(CHECK_TIMEOUT, call).await.ok()?.map(drop))
 }
 
 /// Asks the managers whether they refuse credentials that are valid by local checks. Called only if there is

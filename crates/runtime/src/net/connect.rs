@@ -4,56 +4,64 @@
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use certus_pki::{Diagnostic, error_code};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tokio::net::{TcpStream, ToSocketAddrs, lookup_host};
+use tokio::net::{TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
+
+use super::resolve::{Unresolved, interleave_families, is_unresolved, resolve_hint, with_addresses};
 
 /// How long an attempt runs before the next one begins beside it (RFC 8305 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// A call has 10 s, enough for three addresses that do not answer.
 pub const TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A resolver that takes longer does not answer.
-pub const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// When a lookup is repeated beside those that have not answered. The system's resolver repeats a lost query only after
-/// 5 s, so one lost datagram would fail a connection.
-const LOOKUP_DELAYS: [Duration; 2] = [Duration::from_millis(700), Duration::from_secs(1)];
-/// The maximum number of addresses of one name that are used. No service needs as many.
-pub(crate) const ADDRESSES_MAX: usize = 64;
 /// The maximum number of addresses that an error names.
 const NAMED_MAX: usize = 4;
 
 /// Connects to `address`, `HOST:PORT`, by the address of the name that answers first.
 ///
 /// # Errors
-/// The name has no address, or no connection succeeded within `limit`. The error names each address with the
-/// reason.
-pub async fn connect(address: impl ToSocketAddrs, limit: Duration) -> io::Result<TcpStream> {
-    let deadline = Instant::now() + limit;
-    connect_first(resolve(address, limit).await?, deadline, limit).await
+/// The name has no address, or no connection succeeded within `limit` after the lookup. The error names each address with
+/// the reason.
+pub async fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
+    connect_from(None, address, limit).await
+}
+
+/// Connects like [`connect`], from the local address `source` if there is one.
+///
+/// # Errors
+/// As for [`connect`].
+pub async fn connect_from(source: Option<IpAddr>, address: &str, limit: Duration) -> io::Result<TcpStream> {
+    with_addresses(address, |addresses| connect_first(source, addresses, limit)).await?
 }
 
 /// Connects to `address`, `HOST:PORT`, by the address of the name that answers first. Asks the resolver once.
 ///
 /// # Errors
-/// The name has no address, or no connection succeeded within `limit`.
+/// The name has no address, or no connection succeeded within `limit` after the lookup.
 // The library exports this one: its future is `Send` also for an address that is not `Sync`.
 pub async fn connect_once(address: impl ToSocketAddrs, limit: Duration) -> io::Result<TcpStream> {
-    let deadline = Instant::now() + limit;
-    connect_first(in_order(lookup(address), limit).await?, deadline, limit).await
+    let addresses = interleave_families(lookup(address).await?);
+    connect_first(None, addresses, limit).await
 }
 
 async fn connect_first(
-    addresses: Vec<SocketAddr>,
-    deadline: Instant,
+    source: Option<IpAddr>,
+    mut addresses: Vec<SocketAddr>,
     limit: Duration,
 ) -> io::Result<TcpStream> {
+    addresses.retain(|address| source.is_none_or(|source| source.is_ipv4() == address.is_ipv4()));
+    if addresses.is_empty() {
+        let family = source.map(|source| format!(" in the family of {source}")).unwrap_or_default();
+        return Err(io::Error::new(io::ErrorKind::NotFound, format!("the name has no address{family}")));
+    }
+    let deadline = Instant::now() + limit;
     let mut failed = Vec::new();
     let attempt = |address: SocketAddr| async move {
-        match timeout_at(deadline, TcpStream::connect(address)).await {
+        match timeout_at(deadline, open(source, address)).await {
             Ok(Ok(tcp)) => Ok(tcp),
             Ok(Err(error)) => Err((address, error)),
             Err(_) => Err((address, timed_out("no answer", limit))),
@@ -63,33 +71,12 @@ async fn connect_first(
     connected.ok_or_else(|| combine_errors(failed))
 }
 
-/// Returns the addresses of a name in the order in which to try them.
-pub async fn resolve(address: impl ToSocketAddrs, limit: Duration) -> io::Result<Vec<SocketAddr>> {
-    in_order(repeat_if_silent(|| lookup(&address)), limit).await
-}
-
-async fn in_order(
-    lookup: impl Future<Output = io::Result<impl Iterator<Item = SocketAddr>>>,
-    limit: Duration,
-) -> io::Result<Vec<SocketAddr>> {
-    let found = timeout(limit, lookup).await;
-    let found = interleave_families(found.map_err(|_| timed_out("the name was not resolved", limit))??);
-    if found.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+async fn open(source: Option<IpAddr>, address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if let Some(source) = source {
+        socket.bind((source, 0).into())?;
     }
-    Ok(found)
-}
-
-/// Returns the first answer, also a negative one. Asks again after each of [`LOOKUP_DELAYS`].
-async fn repeat_if_silent<F: Future>(ask: impl Fn() -> F) -> F::Output {
-    let mut asking = FuturesUnordered::from_iter([ask()]);
-    for delay in LOOKUP_DELAYS {
-        if let Ok(Some(answer)) = timeout(delay, asking.next()).await {
-            return answer;
-        }
-        asking.push(ask());
-    }
-    asking.next().await.expect("no lookup has ended")
+    socket.connect(address).await
 }
 
 /// Calls `attempt` with one candidate after the other until one succeeds. The next attempt begins when one
@@ -121,28 +108,6 @@ where
             None => {}
         }
     }
-}
-
-/// Removes duplicates and alternates IPv6 and IPv4, beginning with the family that the system prefers (RFC
-/// 8305 4).
-fn interleave_families(found: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
-    let mut unique: Vec<SocketAddr> = Vec::new();
-    for address in found.take(ADDRESSES_MAX) {
-        if !unique.contains(&address) {
-            unique.push(address);
-        }
-    }
-    let begins_with_v6 = unique.first().is_some_and(SocketAddr::is_ipv6);
-    let (preferred, others): (Vec<_>, Vec<_>) =
-        unique.into_iter().partition(|address| address.is_ipv6() == begins_with_v6);
-    let mut others = others.into_iter();
-    let mut order = Vec::with_capacity(preferred.len() + others.len());
-    for address in preferred {
-        order.push(address);
-        order.extend(others.next());
-    }
-    order.extend(others);
-    order
 }
 
 /// Combines the errors of all addresses of a name. Returns the error of a single address unchanged.
@@ -197,29 +162,13 @@ pub fn unreachable(what: &str, address: &str, error: &io::Error) -> Diagnostic {
     if is_unresolved(error) { diagnostic.hint(resolve_hint(address)) } else { diagnostic }
 }
 
-/// The error of the system's resolver, which has no kind of its own.
-#[derive(Debug, thiserror::Error)]
-#[error(transparent)]
-struct Unresolved(io::Error);
-
-/// Asks the system's resolver. [`is_unresolved`] recognises its failure.
+/// Asks the system's resolver, and keeps no answer. [`is_unresolved`] recognises its failure.
 pub(crate) async fn lookup(address: impl ToSocketAddrs) -> io::Result<impl Iterator<Item = SocketAddr>> {
     lookup_host(address).await.map_err(|error| match error.kind() {
         // The text is not an address, so the resolver was not asked.
         io::ErrorKind::InvalidInput => error,
-        kind => io::Error::new(kind, Unresolved(error)),
+        kind => io::Error::new(kind, Unresolved(error.to_string())),
     })
-}
-
-/// Returns whether the name could not be resolved.
-pub fn is_unresolved(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| inner.is::<Unresolved>())
-}
-
-/// Returns the hint for a name that does not resolve.
-pub fn resolve_hint(address: &str) -> String {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    format!("{host} does not resolve on this machine: getent hosts {host}; or use an IP address")
 }
 
 #[cfg(test)]
@@ -228,18 +177,6 @@ mod tests {
 
     fn addresses(text: &str) -> Vec<SocketAddr> {
         text.split_whitespace().map(|address| address.parse().unwrap()).collect()
-    }
-
-    #[test]
-    fn families_alternate_and_the_preferred_one_comes_first() {
-        for (found, order) in [
-            ("[::1]:1 [::2]:1 [::3]:1 1.1.1.1:1 1.1.1.2:1", "[::1]:1 1.1.1.1:1 [::2]:1 1.1.1.2:1 [::3]:1"),
-            ("1.1.1.1:1 [::1]:1 [::2]:1", "1.1.1.1:1 [::1]:1 [::2]:1"),
-            ("1.1.1.1:1 1.1.1.1:1 1.1.1.2:1", "1.1.1.1:1 1.1.1.2:1"),
-            ("", ""),
-        ] {
-            assert_eq!(interleave_families(addresses(found).into_iter()), addresses(order), "{found}");
-        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -263,19 +200,6 @@ mod tests {
         assert_eq!(first_of([], attempt, &mut failed).await, None);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_lost_query_is_repeated_within_the_limit() {
-        for lost in 0..3 {
-            let asked = std::cell::Cell::new(0);
-            let ask = || {
-                let takes = if asked.replace(asked.get() + 1) < lost { 5_000 } else { 10 };
-                tokio::time::sleep(Duration::from_millis(takes))
-            };
-            timeout(RESOLVE_TIMEOUT, repeat_if_silent(ask)).await.unwrap();
-            assert_eq!(asked.get(), lost + 1);
-        }
-    }
-
     #[tokio::test]
     async fn an_address_that_does_not_answer_does_not_block_the_next() {
         use socket2::{Domain, Socket, Type};
@@ -295,9 +219,9 @@ mod tests {
         let listening = std::net::TcpListener::bind(any).unwrap();
         let there = listening.local_addr().unwrap();
         let limit = Duration::from_secs(5);
-        let tcp = connect(&[silent, there][..], limit).await.unwrap();
+        let tcp = connect_once(&[silent, there][..], limit).await.unwrap();
         assert_eq!(tcp.peer_addr().unwrap(), there);
-        let error = connect(silent, Duration::from_millis(900)).await.unwrap_err();
+        let error = connect_once(silent, Duration::from_millis(900)).await.unwrap_err();
         assert_eq!((error.kind(), &*error.to_string()), (io::ErrorKind::TimedOut, "no answer within 1 s"));
     }
 

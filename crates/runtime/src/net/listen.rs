@@ -14,8 +14,9 @@ use std::task::{Context, Poll};
 
 use tokio::net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs};
 
-use crate::net::connect::{ADDRESSES_MAX, is_unresolved, lookup, resolve_hint};
+use crate::net::connect::lookup;
 use crate::net::listen::sockets::Inherited;
+use crate::net::resolve::{ADDRESSES_MAX, is_unresolved, resolve_hint};
 
 pub use accept::{Acceptor, accept_connections};
 pub use connection_limit::{ConnectionLimit, ConnectionSlot, UnauthenticatedLimits};

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_pki::{Diagnostic, error_code};
+use certus_runtime::net::resolve::resolve;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
@@ -15,8 +16,6 @@ use crate::state::group::Managers;
 
 /// How often names are resolved: the result changes when a machine or a network does.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
-/// The timeout of a lookup. A slower resolver is of no use for connections either.
-const RESOLVED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Resolves the managers' addresses regularly.
 pub(crate) struct AddressCheck {
@@ -46,12 +45,7 @@ impl AddressCheck {
         loop {
             let mut unresolved = BTreeMap::new();
             for manager in self.managers.present().unwrap_or_default() {
-                let lookup = tokio::net::lookup_host(manager.address.clone());
-                let resolves = match tokio::time::timeout(RESOLVED_WITHIN, lookup).await {
-                    Ok(Ok(mut found)) => found.next().is_some(),
-                    Ok(Err(_)) | Err(_) => false,
-                };
-                if !resolves {
+                if resolve(&manager.address).await.is_err() {
                     unresolved.insert(manager.address, manager.node.id.to_string());
                 }
             }

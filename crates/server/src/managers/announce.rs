@@ -227,7 +227,7 @@ pub(crate) async fn catch_up(
 /// Warns if the address of this manager does not resolve on its own machine. Often it is the name of the
 /// machine, which no name server knows.
 pub(crate) async fn check_resolves(address: String) {
-    if let Err(error) = tokio::net::lookup_host(&address).await {
+    if let Err(error) = certus_runtime::net::resolve::resolve(&address).await {
         let hint = "certus manager start --advertise HOST:PORT names one that other machines can reach";
         warn!(address, %error, hint, "the address of this manager cannot be resolved");
     }

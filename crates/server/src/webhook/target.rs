@@ -7,6 +7,7 @@ use std::time::Duration;
 use aws_lc_rs::hmac;
 use base64ct::{Base64, Encoding};
 use certus_pki::{Diagnostic, ErrorCode, UnixTime, error_code};
+use certus_runtime::net::lookup_timeout;
 use certus_sources::https::HttpsClient;
 use certus_wire::v1;
 use hyper::{Request, StatusCode, Uri, header};
@@ -114,7 +115,7 @@ impl Target {
             .header("webhook-signature", self.signature(&message.id, &body, now))
             .body(body.into());
         let request: Request<_> = request.map_err(|_| failed("has an invalid URL"))?;
-        let response = tokio::time::timeout(TIMEOUT, client.stream(request)).await;
+        let response = lookup_timeout::timeout(TIMEOUT, client.stream(request)).await;
         let response =
             response.map_err(|_| failed(&format!("did not answer within {} s", TIMEOUT.as_secs())))?;
         // The texts of the error may have the host.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use certus_pki::jwt::{JwtKeys, JwtRejection};
 use certus_pki::{Diagnostic, Explain, Lifetime, error_code};
+use certus_runtime::net::lookup_timeout;
 use certus_tls::Clock;
 
 use crate::bearer::jwt_keys::{IssuerKeys, KeySource, KeyUrl};
@@ -51,7 +52,7 @@ impl Issuer {
         let mut verified = self.0.verify_now(&verify);
         if !was_fresh && (verified.is_ok() || is_unknown(&verified)) {
             let limit = if verified.is_ok() { KNOWN_KEY_WAITS } else { Duration::MAX };
-            let _ = tokio::time::timeout(limit, self.refresh()).await;
+            let _ = lookup_timeout::timeout(limit, self.refresh()).await;
             verified = self.0.verify_now(&verify);
         }
         let may_pass = was_fresh && is_unknown(&verified);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use certus_pki::{Diagnostic, EndpointUrl};
+use certus_runtime::net::lookup_timeout;
 use certus_tls::Clock;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Request, StatusCode};
@@ -42,7 +43,7 @@ impl TokenReview {
 
     /// Asks about a token.
     pub async fn check(&self, token: &str, audiences: &[String]) -> Review {
-        let answer = tokio::time::timeout(TIMEOUT, self.ask(token, audiences))
+        let answer = lookup_timeout::timeout(TIMEOUT, self.ask(token, audiences))
             .await
             .unwrap_or_else(|error| Err(broken(&error)));
         match answer {

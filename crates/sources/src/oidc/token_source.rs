@@ -13,6 +13,7 @@ use certus_pki::{ClusterName, Diagnostic};
 use certus_runtime::clock::system_clock;
 use certus_runtime::net::connect::connect_tcp;
 use certus_runtime::net::http1;
+use certus_runtime::net::lookup_timeout;
 use http::header::{AUTHORIZATION, HOST};
 use http::{Request, StatusCode};
 use serde_json::Value;
@@ -217,8 +218,9 @@ async fn metadata(other_host: &str, path: &str, (name, value): (&str, &str), hin
             http1::send(Box::new(tcp), request).await.map_err(|error| error.to_string())?.into_parts();
         Ok((head.status, read_body(body).await.map_err(|why| why.to_string())?))
     };
-    let answer =
-        tokio::time::timeout(METADATA_TIMEOUT, exchange).await.unwrap_or_else(|error| Err(error.to_string()));
+    let answer = lookup_timeout::timeout(METADATA_TIMEOUT, exchange)
+        .await
+        .unwrap_or_else(|error| Err(error.to_string()));
     let (status, body) = answer.map_err(|because| {
         Diagnostic::new(certus_pki::error_code::UNREACHABLE, "the metadata service does not answer")
             .fact("address", host)

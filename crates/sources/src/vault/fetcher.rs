@@ -7,6 +7,7 @@ use certus_pki::diagnostic::Diagnostic;
 use certus_pki::renewal::renew_at;
 use certus_pki::{Certificate, UnixTime, error_code};
 use certus_runtime::clock::jitter;
+use certus_runtime::net::lookup_timeout;
 use certus_runtime::ownership::Ownership;
 use certus_tls::Clock;
 use tokio::time::Instant;
@@ -104,7 +105,7 @@ impl VaultFetcher {
         if !has_certificate {
             let limit = if waits_forever { Duration::MAX } else { FIRST_TIMEOUT };
             let first = task.fetch_first(|error| retries_at_start(error, waits_forever));
-            let first = tokio::time::timeout(limit, first).await;
+            let first = lookup_timeout::timeout(limit, first).await;
             first.unwrap_or_else(|_| Err(task.last_failure().unwrap_or_else(|| timed_out(&spec.address))))?;
         }
         Ok(task.spawn(CancellationToken::new()))

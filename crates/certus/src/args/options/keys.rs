@@ -52,7 +52,7 @@ pub(crate) enum RootCommand {
     TakeOffline(TakeOffline),
     /// Give the managers the root's key again, and sign the next intermediate CAs
     BringOnline(BringOnline),
-    /// Replace the root while the cluster runs; nodes keep their certificates
+    /// Replace the root while the cluster runs
     Rotate(RotateRoot),
     /// Write a CSR, so that an external root CA can sign the cluster's root
     Request(RequestRoot),

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{ErrorCode, error_code};
 use certus_runtime::metrics::{Metrics, Side};
-use certus_runtime::net::connect::{RESOLVE_TIMEOUT, first_of, resolve, unreachable};
+use certus_runtime::net::connect::{first_of, unreachable};
 use certus_runtime::net::quic_endpoint::dialing_endpoint;
+use certus_runtime::net::resolve::with_addresses;
 use certus_tls::quic::QuicConnection;
 use certus_tls::{Client, HandshakeError};
 use certus_transport::BearerToken;
@@ -182,16 +183,17 @@ impl Endpoints {
         address: &str,
         metrics: &Metrics,
     ) -> Result<QuicConnection, Diagnostic> {
-        let resolved = resolve(address, RESOLVE_TIMEOUT).await;
-        let resolved = resolved.map_err(|error| unreachable("the peer", address, &error))?;
-        let mut failed = Vec::new();
-        match first_of(resolved, |next| self.attempt(client, next, metrics), &mut failed).await {
-            Some(connection) => Ok(connection),
-            None => Err(combine_errors(failed).unwrap_or_else(|| {
+        let first_to_answer = |addresses| async move {
+            let mut failed = Vec::new();
+            first_of(addresses, |next| self.attempt(client, next, metrics), &mut failed).await.ok_or(failed)
+        };
+        let connected = with_addresses(address, first_to_answer).await;
+        connected.map_err(|error| unreachable("the peer", address, &error))?.map_err(|failed| {
+            combine_errors(failed).unwrap_or_else(|| {
                 Diagnostic::new(error_code::PEER_UNREACHABLE, "the peer does not answer")
                     .fact("address", address)
-            })),
-        }
+            })
+        })
     }
 
     /// Closes every connection and notifies the peers.

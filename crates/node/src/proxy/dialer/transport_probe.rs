@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{ErrorCode, error_code};
-use certus_runtime::net::connect::{connect, first_of, resolve};
+use certus_runtime::net::connect::{connect, first_of};
+use certus_runtime::net::resolve::resolve;
 use certus_tls::{Clock, HandshakeError, probe_alpn};
 use tokio::io::AsyncReadExt;
 use tokio::net::UdpSocket;
@@ -155,7 +156,7 @@ fn transport_of(protocol: &[u8]) -> Option<Transport> {
 async fn quic_answers(address: &str) -> bool {
     let attempt = |to: SocketAddr| async move { is_quic(to).await.filter(|is_quic| *is_quic).ok_or(()) };
     let answered = async {
-        let addresses = resolve(address, QUIC_TIMEOUT).await.ok()?;
+        let addresses = resolve(address).await.ok()?;
         first_of(addresses, attempt, &mut Vec::new()).await
     };
     timeout(QUIC_TIMEOUT, answered).await.ok().flatten().unwrap_or(false)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use certus_pki::{HostPort, host_port};
+use certus_runtime::net::resolve::resolve;
 use certus_sources::acme::{look_up_addresses, look_up_texts};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
@@ -91,10 +92,8 @@ impl Network for SystemNetwork {
             return true;
         }
         for manager in self.managers.others() {
-            let known = lookup_host(&manager.address).await;
-            if known
-                .is_ok_and(|mut known| known.any(|known| known.ip().to_canonical() == address.to_canonical()))
-            {
+            let known = resolve(&manager.address).await.unwrap_or_default();
+            if known.iter().any(|known| known.ip().to_canonical() == address.to_canonical()) {
                 return true;
             }
         }

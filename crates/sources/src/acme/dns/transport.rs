@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::error_code;
-use certus_runtime::net::connect::{RESOLVE_TIMEOUT, connect_tcp, first_of, resolve};
+use certus_runtime::net::connect::{connect_tcp, first_of};
+use certus_runtime::net::lookup_timeout;
+use certus_runtime::net::resolve::resolve;
 use futures_util::future::{Either, select};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UdpSocket;
@@ -24,7 +26,7 @@ const DATAGRAM_BYTES_MAX: usize = 4_096;
 
 /// Sends a message to `server`, `HOST:PORT`, and returns the answer.
 pub(super) async fn exchange(server: &str, message: &[u8]) -> Result<Vec<u8>, Diagnostic> {
-    let why = match timeout(TIMEOUT, Box::pin(exchange_udp_or_tcp(server, message))).await {
+    let why = match lookup_timeout::timeout(TIMEOUT, exchange_udp_or_tcp(server, message)).await {
         Ok(Ok(answer)) => return Ok(answer),
         Ok(Err((udp, tcp))) => format!("UDP: {udp}; TCP: {tcp}"),
         Err(_) => format!("no answer within {} s", TIMEOUT.as_secs()),
@@ -49,7 +51,7 @@ async fn exchange_udp_or_tcp(server: &str, message: &[u8]) -> Result<Vec<u8>, (i
 }
 
 async fn over_udp(server: &str, message: &[u8]) -> io::Result<Vec<u8>> {
-    let addresses = resolve(server, RESOLVE_TIMEOUT).await?;
+    let addresses = resolve(server).await?;
     let mut failed = Vec::new();
     match first_of(addresses, |address| resend_until_answered(address, message), &mut failed).await {
         Some(answer) if is_truncated(&answer) => Err(io::Error::other("the answer is truncated")),

@@ -9,6 +9,7 @@ use certus_os::files::modes::make_own_dir;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::jwt::JwtKeys;
 use certus_pki::{Sha256, error_code};
+use certus_runtime::net::lookup_timeout;
 use certus_runtime::ownership::Ownership;
 use certus_tls::Clock;
 use http::header::{ACCEPT, AUTHORIZATION};
@@ -72,7 +73,7 @@ impl RemoteKeys {
                 .fact("url", &self.source.url)
         };
         let (location, set) =
-            tokio::time::timeout(TIMEOUT, self.locate_jwks()).await.map_err(timed_out)??;
+            lookup_timeout::timeout(TIMEOUT, self.locate_jwks()).await.map_err(timed_out)??;
         let keys =
             JwtKeys::read_set(&set).map_err(|error| error.explain().fact("url", &location.url).hint(HINT))?;
         *self.location.lock() = Some(location);
