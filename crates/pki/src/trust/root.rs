@@ -101,7 +101,7 @@ impl Root {
     }
 
     /// Returns the subject, DER.
-    pub(crate) fn subject_der(&self) -> &[u8] {
+    pub fn subject_der(&self) -> &[u8] {
         &self.subject_der
     }
 

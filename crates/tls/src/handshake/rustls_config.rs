@@ -81,7 +81,8 @@ pub fn server_config(
     let verify_client = move |authorizer: &PeerAuthorizer, chain: &[&[u8]]| {
         verify(authorizer, chain, None, |outcome| report("", outcome))
     };
-    let mut config = server.build(&authorizer.view().snapshot, Box::new(verify_client))?;
+    // This configuration is built once, so named CAs would become outdated.
+    let mut config = server.build(&authorizer.view().snapshot, Vec::new(), Box::new(verify_client))?;
     config.cert_resolver = Arc::new(resolver);
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rustls::server::Acceptor;
 use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
-use rustls::{HandshakeKind, ServerConfig, SupportedProtocolVersion};
+use rustls::{DistinguishedName, HandshakeKind, ServerConfig, SupportedProtocolVersion};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 
@@ -25,7 +25,7 @@ use crate::handshake::stream::TlsStream;
 use crate::peer_check::admission::Admission;
 use crate::peer_check::authorize::{AnonymousPeers, FinishedHandshake, PeerAuthorizer};
 use crate::peer_check::handshake_notes::with_notes;
-use crate::peer_check::verifier::{ClientVerifier, VerifyChain, verify};
+use crate::peer_check::verifier::{ClientVerifier, VerifyChain, named_authorities, verify};
 use crate::provider::{TimeSource, provider};
 use crate::trust::identity::Identity;
 use crate::trust::pinned_keys::PinnedPeerKeys;
@@ -364,16 +364,19 @@ impl Server {
         if let Some(built) = built.as_ref().filter(is_current) {
             return Ok((built.config.clone(), built.snapshot.identity().cloned()));
         }
-        let config = Arc::new(self.build(&snapshot, Box::new(verify))?);
+        let config =
+            Arc::new(self.build(&snapshot, named_authorities(snapshot.bundle()), Box::new(verify))?);
         let own = snapshot.identity().cloned();
         *built = Some(Built { snapshot, presented, config: config.clone() });
         Ok((config, own))
     }
 
-    /// Builds a configuration with the identity of `snapshot` that verifies clients with `verify`.
+    /// Builds a configuration with the identity of `snapshot` that names `authorities` to clients, and verifies them with
+    /// `verify`.
     pub(crate) fn build(
         &self,
         snapshot: &Snapshot,
+        authorities: Vec<DistinguishedName>,
         verify: VerifyChain,
     ) -> Result<ServerConfig, HandshakeError> {
         let identity = snapshot.identity().ok_or(HandshakeError::NoIdentity)?;
@@ -389,7 +392,7 @@ impl Server {
         let builder = match self.options.client_certificate {
             ClientCertificate::NotAsked => builder.with_no_client_auth(),
             _ => {
-                let verifier = ClientVerifier::new(self.authorizer.clone(), required, verify);
+                let verifier = ClientVerifier::new(self.authorizer.clone(), required, authorities, verify);
                 builder.with_client_cert_verifier(verifier)
             }
         };

@@ -3,10 +3,11 @@
 //! They call the same [`PeerAuthorizer::authorize`] as the check after the handshake. Verifying during the
 //! handshake too gives the peer the TLS alert for the real reason.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use certus_pki::{Certificate, KeyPolicy, KeyType, Rejection};
+use certus_pki::{Bundle, Certificate, KeyPolicy, KeyType, Rejection, Root};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme, crypto};
@@ -20,6 +21,7 @@ use crate::provider;
 pub(crate) struct ClientVerifier {
     authorizer: Arc<PeerAuthorizer>,
     certificate_required: bool,
+    authorities: Vec<DistinguishedName>,
     verify: VerifyChain,
 }
 
@@ -30,10 +32,25 @@ impl ClientVerifier {
     pub(crate) fn new(
         authorizer: Arc<PeerAuthorizer>,
         certificate_required: bool,
+        authorities: Vec<DistinguishedName>,
         verify: VerifyChain,
     ) -> Arc<ClientVerifier> {
-        Arc::new(ClientVerifier { authorizer, certificate_required, verify })
+        Arc::new(ClientVerifier { authorizer, certificate_required, authorities, verify })
     }
+}
+
+/// Java refuses a handshake message above 32 KiB.
+const AUTHORITIES_BYTES_MAX: usize = 16 << 10;
+
+/// Returns the CAs that CertificateRequest names, by which a client with several certificates chooses one.
+///
+/// A cluster's root is not named: a node has one certificate, and the name would reveal the cluster to anyone. A list
+/// that is too long is left out whole, because clients send no certificate of a CA that it lacks.
+pub(crate) fn named_authorities(bundle: &Bundle) -> Vec<DistinguishedName> {
+    let subjects = bundle.roots().iter().filter(|_| bundle.cluster().is_none()).map(Root::subject_der);
+    let subjects: BTreeSet<&[u8]> = subjects.collect();
+    let fits = subjects.iter().map(|subject| subject.len()).sum::<usize>() <= AUTHORITIES_BYTES_MAX;
+    subjects.into_iter().filter(|_| fits).map(|subject| subject.to_vec().into()).collect()
 }
 
 /// Returns a verifier for the certificates of servers.
@@ -109,9 +126,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // A node has one certificate, so it needs no certificate_authorities hint, which would reveal the
-        // cluster's name to anyone.
-        &[]
+        &self.authorities
     }
 
     fn verify_client_cert(
