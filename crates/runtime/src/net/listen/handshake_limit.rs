@@ -1,10 +1,11 @@
 //! Limits the handshakes that one listener runs at once.
 //!
 //! While others wait, the oldest handshake is cancelled, so that clients that never finish one cannot block
-//! others (I6).
+//! others (I6). A handshake's time shrinks only while most of them fail: a burst of valid clients on a long link needs
+//! all of it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use certus_pki::diagnostic::Diagnostic;
@@ -26,11 +27,15 @@ pub struct HandshakeLimit {
     patience: Duration,
     running: EvictionQueue,
     waiting: AtomicU32,
+    /// The failed handshakes less the successful ones, since a slot was last free. From 0 to `max`.
+    failures: Arc<AtomicUsize>,
 }
 
 /// A handshake that may run. Dropping it frees the slot.
 pub struct HandshakeSlot {
     entry: Evictable,
+    failures: Arc<AtomicUsize>,
+    failures_max: usize,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -48,6 +53,7 @@ impl HandshakeLimit {
             patience,
             running: EvictionQueue::default(),
             waiting: AtomicU32::new(0),
+            failures: Arc::default(),
         }
     }
 
@@ -63,7 +69,8 @@ impl HandshakeLimit {
     /// Never while the listener exists.
     pub async fn reserve(&self) -> Result<HandshakeSlot, Diagnostic> {
         if let Ok(permit) = self.permits.clone().try_acquire_owned() {
-            return Ok(HandshakeSlot { entry: self.running.add(None), _permit: permit });
+            self.failures.store(0, Ordering::Relaxed);
+            return Ok(self.slot(permit));
         }
         let _waiting = Counted::new(&self.waiting);
         let mut permit = std::pin::pin!(self.permits.clone().acquire_owned());
@@ -73,7 +80,7 @@ impl HandshakeLimit {
                 biased;
                 permit = &mut permit => {
                     let permit = permit.map_err(|_| cancelled())?;
-                    return Ok(HandshakeSlot { entry: self.running.add(None), _permit: permit });
+                    return Ok(self.slot(permit));
                 }
                 () = sleep_until(next_check) => {
                     let patience = self.shared_patience();
@@ -86,7 +93,15 @@ impl HandshakeLimit {
         }
     }
 
+    fn slot(&self, permit: OwnedSemaphorePermit) -> HandshakeSlot {
+        let failures = self.failures.clone();
+        HandshakeSlot { entry: self.running.add(None), failures, failures_max: self.max, _permit: permit }
+    }
+
     fn shared_patience(&self) -> Duration {
+        if self.failures.load(Ordering::Relaxed) < self.max.div_ceil(2) {
+            return self.patience;
+        }
         let max = u32::try_from(self.max).unwrap_or(u32::MAX);
         let parts = 1 + self.waiting.load(Ordering::Relaxed) / max;
         self.patience / parts.min(PATIENCE_PARTS_MAX)
@@ -114,11 +129,19 @@ impl HandshakeSlot {
     ///
     /// # Errors
     /// The handshake was cancelled in favour of another.
-    pub async fn run<T>(self, handshake: impl Future<Output = T>) -> Result<T, Diagnostic> {
-        tokio::select! {
+    pub async fn run<T, E>(
+        self,
+        handshake: impl Future<Output = Result<T, E>>,
+    ) -> Result<Result<T, E>, Diagnostic> {
+        let outcome = tokio::select! {
             () = self.entry.evicted() => Err(cancelled()),
             done = handshake => Ok(done),
-        }
+        };
+        self.failures.update(Ordering::Relaxed, Ordering::Relaxed, |failures| match outcome {
+            Ok(Ok(_)) => failures.saturating_sub(1),
+            _ => self.failures_max.min(failures + 1),
+        });
+        outcome
     }
 }
 

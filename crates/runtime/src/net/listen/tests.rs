@@ -24,6 +24,11 @@ fn reserve(limit: &ConnectionLimit, max: usize) -> Option<ConnectionSlot> {
     limit.reserve(network(1), max).map(|(slot, _)| slot)
 }
 
+async fn handshake(takes: Duration) -> Result<(), ()> {
+    tokio::time::sleep(takes).await;
+    Ok(())
+}
+
 fn is_evicted(slot: &ConnectionSlot) -> bool {
     use futures_util::FutureExt;
     slot.evicted().now_or_never().is_some()
@@ -121,7 +126,7 @@ async fn no_more_handshakes_run_than_the_limit_allows() {
         tokio::spawn(async move {
             let slot = handshakes.reserve().await.unwrap();
             most.fetch_max(u32::try_from(handshakes.running()).unwrap(), Ordering::SeqCst);
-            let _ = slot.run(tokio::time::sleep(SHORT)).await;
+            let _ = slot.run(handshake(SHORT)).await;
         })
     };
     let all: Vec<_> = (0..2_000).map(one).collect();
@@ -135,11 +140,11 @@ async fn no_more_handshakes_run_than_the_limit_allows() {
 async fn an_endless_handshake_is_cancelled_once_another_waits() {
     let handshakes = HandshakeLimit::with_patience(1, SHORT);
     let endless = handshakes.reserve().await.unwrap();
-    let endless = tokio::spawn(endless.run(std::future::pending::<()>()));
+    let endless = tokio::spawn(endless.run(std::future::pending::<Result<(), ()>>()));
     let slot = handshakes.reserve().await.unwrap();
     assert_eq!(endless.await.unwrap().unwrap_err().code, error_code::HANDSHAKE_TIMEOUT);
     // None waits: only TLS's own limit holds.
-    slot.run(tokio::time::sleep(SHORT * 5)).await.unwrap();
+    slot.run(handshake(SHORT * 5)).await.unwrap().unwrap();
     assert_eq!(handshakes.running(), 0);
 }
 
@@ -150,11 +155,23 @@ async fn waiting_handshakes_run_in_turn() {
         let handshakes = handshakes.clone();
         tokio::spawn(async move {
             let slot = handshakes.reserve().await.unwrap();
-            slot.run(tokio::task::yield_now()).await
+            slot.run(handshake(Duration::ZERO)).await
         })
     };
     let all: Vec<_> = (0..200).map(quick).collect();
     for one in all {
-        one.await.unwrap().unwrap();
+        one.await.unwrap().unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_gets_its_full_time_and_a_siege_does_not() {
+    // The duration of each handshake, how many succeed, and the most time for all of them.
+    for (takes, served, within) in [(300, 400, 15_100), (60_000, 8, 74_000)] {
+        let (handshakes, began) = (HandshakeLimit::new(8), tokio::time::Instant::now());
+        let client = async |_| handshakes.reserve().await?.run(handshake(Duration::from_millis(takes))).await;
+        let outcomes = futures_util::future::join_all((0..400).map(client)).await;
+        assert_eq!(outcomes.iter().flatten().count(), served);
+        assert!(began.elapsed() < Duration::from_millis(within + 3_000), "{:?}", began.elapsed());
     }
 }
