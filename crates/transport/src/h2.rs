@@ -6,7 +6,7 @@
 //! A stream whose reader pauses stops only its own sender, after [`STREAM_WINDOW`], because the connection's
 //! window has space for all streams (RFC 9113 5.2). So the memory of a connection is limited to that size for
 //! each unread stream, and [`SEND_BUFFER`] for each whose peer does not read. An idle connection needs
-//! neither.
+//! neither. On a long link the windows grow: see `window.rs`.
 
 mod client;
 mod error;
@@ -14,6 +14,7 @@ mod keep_alive;
 mod server;
 mod socket;
 mod stream;
+mod window;
 
 #[cfg(test)]
 mod tests;
@@ -28,7 +29,7 @@ pub use stream::H2Stream;
 /// The reason for closing a connection (RFC 9113 7).
 pub use ::h2::Reason;
 
-/// Unread data of one stream: 20 MiB/s at a round-trip time of 50 ms.
+/// Unread data of one stream on a short link.
 pub const STREAM_WINDOW: u32 = 1 << 20;
 /// Streams that the peer may have open. RFC 9113 6.5.2 recommends at least this.
 pub const STREAMS_MAX: u32 = 100;

@@ -174,6 +174,20 @@ pub const LISTENER_CONNECTIONS_MAX: usize = 10_000;
 pub const LISTENER_STREAMS_MAX: u32 = 100;
 /// The most concurrent handshakes of a listener. With more, all of them become slow.
 pub const LISTENER_HANDSHAKES_MAX: usize = 512;
+/// The most connections that are being opened to one peer or service. Further clients wait. Half of what a listener allows.
+pub const DIALS_AT_ONCE: usize = 256;
+/// The same for a service on this machine.
+pub const LOCAL_DIALS_AT_ONCE: usize = 16;
+/// The most attempts to open a connection for one client.
+pub const DIAL_ATTEMPTS_MAX: u32 = 4;
+/// The timeout of a connection to a listener's service, which is on this machine or its network.
+pub const SERVICE_CONNECT_TIMEOUT: Lifetime = Lifetime::from_secs(5);
+/// The round trip, in milliseconds, from which a link counts as long. Below it, a window of 1 MiB carries 100 MB/s.
+pub const LONG_LINK_MILLIS: u64 = 10;
+/// The receive window of a stream over h2 or quic on a long link: 200 MB/s at a round trip of 80 ms.
+pub const LONG_LINK_WINDOW: u32 = 16 << 20;
+/// The most unread data of a connection with 100 streams on a long link.
+pub const LONG_LINK_BUDGET: u32 = 256 << 20;
 /// The most connections to the port for health and metrics on loopback, which every user of the machine can
 /// reach. Collectors and checks need one each.
 pub const METRICS_CONNECTIONS_MAX: usize = 128;
@@ -299,6 +313,14 @@ table! {
     "listener: connections", LISTENER_CONNECTIONS_MAX, "`limits.connections`", "each needs a second one to its service";
     "listener: streams of a connection", LISTENER_STREAMS_MAX, "`limits.streams`", "h2 and quic";
     "listener: concurrent handshakes", LISTENER_HANDSHAKES_MAX, "`limits.handshakes`", "at the limit, a new one closes the oldest idle one";
+    "listener: timeout of a connection to its service", SERVICE_CONNECT_TIMEOUT, "fixed", "the service is on this machine or its network";
+    "peer: clients of its local port", LISTENER_CONNECTIONS_MAX, "the peer's `limits.connections`", "on every transport; further clients are reset";
+    "peer, and a listener's service: connections that are opened at once", DIALS_AT_ONCE, "the peer's `limits.handshakes`; a service: fixed", "further clients wait for their turn";
+    "listener: connections that are opened at once to a service on loopback or a Unix socket", LOCAL_DIALS_AT_ONCE, "fixed", "more would only compete for the service's backlog";
+    "peer, and a listener's service: attempts for one client", DIAL_ATTEMPTS_MAX, "fixed", "only before the client's first byte is sent";
+    "h2 and quic: round trip of a long link", format!("{LONG_LINK_MILLIS} ms"), "fixed", "below it, a stream buffers at most 1 MiB";
+    "h2 and quic: window of a stream on a long link", format!("{} MiB", LONG_LINK_WINDOW >> 20), "fixed", "200 MB/s at a round trip of 80 ms";
+    "h2 and quic: unread data of a connection on a long link", format!("{} MiB", LONG_LINK_BUDGET >> 20), "1 MiB more for each of `limits.streams` above 100", "only readers that lag use this memory";
     "listener: keys of bearer tokens are fetched every", BEARER_KEYS_REFRESH, "`bearer.refresh`", "a key that the identity provider has removed is accepted for this long";
     "listener: longest lifetime of a bearer token", BEARER_LIFETIME_MAX, "`bearer.max_lifetime`", "it cannot be revoked";
     "listener: largest bearer token", format!("{} KiB", BEARER_BYTES_MAX >> 10), "`bearer.max_bytes`", "a JWT from Entra ID with 200 groups has about 11 KiB";

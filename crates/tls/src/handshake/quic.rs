@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_pki::{Rejection, defaults};
+use quinn::congestion::BbrConfig;
 use quinn::crypto::HmacKey;
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{
     AckFrequencyConfig, ClientConfig, Connecting, Connection, Endpoint, EndpointConfig, Incoming,
     MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt,
 };
-use quinn_proto::RandomConnectionIdGenerator;
+use quinn_proto::{ConnectionIdGenerator, RandomConnectionIdGenerator};
 use rustls::{AlertDescription, Error};
 use rustls_pki_types::CertificateDer;
 
@@ -31,6 +32,15 @@ use crate::peer_check::authorize::{FinishedHandshake, PeerAuthorizer};
 use crate::peer_check::handshake_notes::HandshakeNotes;
 use crate::peer_check::verifier::to_tls_error;
 use crate::trust::identity::Identity;
+
+/// The kind of path to a peer. quinn fixes a stream's window and the congestion control before the handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    /// Small windows, and Cubic.
+    Short,
+    /// A round trip of at least [`defaults::LONG_LINK_MILLIS`]: large windows, and BBR, which tolerates lost packets.
+    Long,
+}
 
 /// A QUIC connection whose peer was accepted.
 #[derive(Clone)]
@@ -73,7 +83,7 @@ impl Server {
     pub fn quic_endpoint(&self, streams: u32) -> Result<ServerConfig, HandshakeError> {
         let (config, _) = self.config()?;
         let mut quic = ServerConfig::with_crypto(server_config(config)?);
-        quic.transport_config(transport(streams)).migration(true);
+        quic.transport_config(transport(streams, Link::Short)).migration(true);
         quic.max_incoming(INCOMING_MAX)
             .incoming_buffer_size(INCOMING_BYTES_MAX)
             .incoming_buffer_size_total(INCOMING_MAX as u64 * INCOMING_BYTES_MAX);
@@ -89,7 +99,8 @@ impl Server {
         let (config, own) = self.config()?;
         let crypto = WithNotes { inner: server_config(config)?, notes: notes.clone() };
         let mut quic = ServerConfig::with_crypto(Arc::new(crypto));
-        quic.transport_config(transport(streams));
+        let is_long = incoming.orig_dst_cid().len() == LONG_LINK_ID_BYTES;
+        quic.transport_config(transport(streams, if is_long { Link::Long } else { Link::Short }));
         let connecting =
             incoming.accept_with(Arc::new(quic)).map_err(|error| from_quic_error(&error, &notes))?;
         let finished = finish(connecting, self.authorizer(), own, &notes, HandshakeNotes::chain_of).await;
@@ -110,12 +121,29 @@ impl Client {
         endpoint: &Endpoint,
         address: SocketAddr,
     ) -> Result<QuicConnection, HandshakeError> {
+        self.connect_quic_over(Link::Short, endpoint, address).await
+    }
+
+    /// Performs the handshake like [`Client::connect_quic`], with both ends tuned for `link`.
+    ///
+    /// # Errors
+    /// As for [`Client::connect_quic`].
+    pub async fn connect_quic_over(
+        &self,
+        link: Link,
+        endpoint: &Endpoint,
+        address: SocketAddr,
+    ) -> Result<QuicConnection, HandshakeError> {
         let (config, own) = self.config()?;
         let notes = SharedNotes::default();
         let config = QuicClientConfig::try_from(config).map_err(|error| tls_error(&error))?;
         let crypto = WithNotes { inner: Arc::new(config), notes: notes.clone() };
         let mut config = ClientConfig::new(Arc::new(crypto));
-        config.transport_config(transport(0));
+        config.transport_config(transport(0, link));
+        if link == Link::Long {
+            let new_id = || RandomConnectionIdGenerator::new(LONG_LINK_ID_BYTES).generate_cid();
+            config.initial_dst_cid_provider(Arc::new(new_id));
+        }
         let name = self.name().to_str().into_owned();
         let connecting = endpoint.connect_with(config, address, &name).map_err(|error| tls_error(&error))?;
         let chain_of =
@@ -181,23 +209,31 @@ pub fn endpoint_config_resetting(key: Arc<dyn HmacKey>) -> EndpointConfig {
 }
 
 /// Returns the transport parameters of both ends. The windows limit the memory that a peer can use.
-fn transport(streams: u32) -> Arc<TransportConfig> {
+fn transport(streams: u32, link: Link) -> Arc<TransportConfig> {
     let mut mtu = MtuDiscoveryConfig::default();
     mtu.upper_bound(DATAGRAM_MAX);
     let mut acks = AckFrequencyConfig::default();
     acks.ack_eliciting_threshold(VarInt::from_u32(ACK_AFTER)).max_ack_delay(Some(ACK_WITHIN));
     // The client accepts no streams, and reads from those that it opens.
     let read = if streams == 0 { STREAMS_OPENED } else { streams };
-    let window = VarInt::from_u64(u64::from(read) * u64::from(STREAM_WINDOW)).unwrap_or(VarInt::MAX);
     let mut transport = TransportConfig::default();
+    let (stream_window, growth, send_window) = match link {
+        Link::Short => (STREAM_WINDOW, 0, SEND_WINDOW),
+        Link::Long => {
+            transport.congestion_controller_factory(Arc::new(BbrConfig::default()));
+            let growth = defaults::LONG_LINK_BUDGET - STREAMS_OPENED * STREAM_WINDOW;
+            (defaults::LONG_LINK_WINDOW, growth, defaults::LONG_LINK_WINDOW.into())
+        }
+    };
+    let window = u64::from(read) * u64::from(STREAM_WINDOW) + u64::from(growth);
     transport.ack_frequency_config(Some(acks));
     transport.mtu_discovery_config(Some(mtu));
     transport
         .max_concurrent_bidi_streams(VarInt::from_u32(streams))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
-        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
-        .receive_window(window)
-        .send_window(SEND_WINDOW)
+        .stream_receive_window(VarInt::from_u32(stream_window))
+        .receive_window(VarInt::from_u64(window).unwrap_or(VarInt::MAX))
+        .send_window(send_window)
         .keep_alive_interval(Some(KEEP_ALIVE))
         .max_idle_timeout(Some(VarInt::from_u32(IDLE_TIMEOUT_MS).into()));
     Arc::new(transport)
@@ -205,6 +241,9 @@ fn transport(streams: u32) -> Arc<TransportConfig> {
 
 /// The length that quinn uses by default.
 const CONNECTION_ID_BYTES: usize = 8;
+/// The length of the first destination connection id with which a client announces a long link. A server can read
+/// nothing else before it chooses its transport parameters. quinn's default is 20.
+const LONG_LINK_ID_BYTES: usize = 19;
 /// The largest datagram. Loopback and networks with jumbo frames carry it; on others, path MTU discovery
 /// finds a smaller one. Three of them fill the initial congestion window. If an MTU probe and the next
 /// datagram filled it, quinn 0.11 would hold back the close frame, and a revoked peer would not get the
@@ -221,7 +260,7 @@ const ACK_WITHIN: Duration = Duration::from_millis(2);
 const INCOMING_MAX: usize = 1_024;
 /// The data buffered for each of them: a ClientHello with a hybrid key share takes two datagrams.
 const INCOMING_BYTES_MAX: u64 = 16 << 10;
-/// The data buffered for each stream: a megabyte is 80 ms at 100 Mbit/s. The window of the connection is the
+/// The data buffered for each stream on a short link. The window of the connection is the
 /// sum for all streams, so that a slow reader does not block others.
 const STREAM_WINDOW: u32 = 1 << 20;
 /// The number of streams that a client opens on one connection.

@@ -19,6 +19,7 @@ use super::error::{H2Error, OpenError};
 use super::keep_alive::KeepAlive;
 use super::socket::{Activity, Socket};
 use super::stream::{ClientConnection, H2Stream};
+use super::window::{LaggingStreams, Receiver, Windows};
 use super::{Ask, Limits};
 use crate::{BearerToken, handshake_limit, header_text};
 
@@ -28,6 +29,7 @@ use crate::{BearerToken, handshake_limit, header_text};
 pub struct H2Client {
     requests: SendRequest<Bytes>,
     streams: Arc<AtomicUsize>,
+    lagging: LaggingStreams,
 }
 
 /// Starts HTTP/2 as the client on `io`. The second value transfers the data of all streams. It must be polled
@@ -59,34 +61,42 @@ where
     let io = Socket::new(io, activity.clone());
     let connected = timeout(limit, builder.handshake(io)).await.map_err(|_| H2Error::Late { limit })?;
     let (requests, connection) = connected.map_err(|error| H2Error::of(&error))?;
-    Ok((H2Client { requests, streams: Arc::default() }, drive(connection, activity, limits)))
+    let windows = Windows::new(limits);
+    let client = H2Client { requests, streams: Arc::default(), lagging: windows.lagging.clone() };
+    Ok((client, drive(connection, activity, windows, limits)))
 }
 
 async fn drive<IO>(
     mut connection: Connection<IO, Bytes>,
     activity: Activity,
+    mut windows: Windows,
     limits: Limits,
 ) -> Result<(), H2Error>
 where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
     let mut keep_alive = KeepAlive::new(connection.ping_pong(), activity, &limits);
-    let mut window = limits.connection_window();
     poll_fn(|cx| {
         if let Poll::Ready(ended) = Pin::new(&mut connection).poll(cx) {
             return Poll::Ready(ended.map_err(|error| H2Error::of(&error)));
         }
+        let dead = keep_alive.poll(cx);
         // The peer sends its limit of streams after the handshake.
-        let wanted = limits.connection_window_for(connection.max_concurrent_send_streams());
-        if window < wanted {
-            window = wanted;
-            connection.set_target_window_size(window);
-            // Sent when the connection is polled next.
-            cx.waker().wake_by_ref();
-        }
-        keep_alive.poll(cx).map(Err)
+        let streams = connection.max_concurrent_send_streams();
+        windows.adapt(cx, &mut connection, keep_alive.is_long_link(), streams);
+        dead.map(Err)
     })
     .await
+}
+
+impl<IO: AsyncRead + AsyncWrite + Unpin> Receiver for Connection<IO, Bytes> {
+    fn set_stream_window(&mut self, bytes: u32) -> Result<(), ::h2::Error> {
+        self.set_initial_window_size(bytes)
+    }
+
+    fn set_connection_window(&mut self, bytes: u32) {
+        self.set_target_window_size(bytes);
+    }
 }
 
 impl H2Client {
@@ -156,7 +166,7 @@ impl H2Client {
         let answer = answer.await.map_err(|error| OpenError::of(&error))?;
         let (head, receive) = answer.into_parts();
         if head.status == StatusCode::OK {
-            Ok(H2Stream::new(send, receive, Some(connection)))
+            Ok(H2Stream::new(send, receive, self.lagging.add(), Some(connection)))
         } else {
             Err(refusal(head.status, &head.headers))
         }

@@ -16,6 +16,7 @@ use super::error::H2Error;
 use super::keep_alive::KeepAlive;
 use super::socket::{Activity, Socket};
 use super::stream::H2Stream;
+use super::window::{Lag, Receiver, Windows};
 use super::{Ask, Limits};
 use crate::{bearer, handshake_limit, header_text};
 
@@ -23,6 +24,7 @@ use crate::{bearer, handshake_limit, header_text};
 pub struct H2Server<IO> {
     connection: Connection<Socket<IO>, Bytes>,
     keep_alive: KeepAlive,
+    windows: Windows,
 }
 
 /// Starts HTTP/2 as the server on `io`.
@@ -50,7 +52,17 @@ where
     let connected = timeout(limit, builder.handshake(io)).await.map_err(|_| H2Error::Late { limit })?;
     let mut connection = connected.map_err(|error| H2Error::of(&error))?;
     let keep_alive = KeepAlive::new(connection.ping_pong(), activity, &limits);
-    Ok(H2Server { connection, keep_alive })
+    Ok(H2Server { connection, keep_alive, windows: Windows::new(limits) })
+}
+
+impl<IO: AsyncRead + AsyncWrite + Unpin> Receiver for Connection<IO, Bytes> {
+    fn set_stream_window(&mut self, bytes: u32) -> Result<(), ::h2::Error> {
+        self.set_initial_window_size(bytes)
+    }
+
+    fn set_connection_window(&mut self, bytes: u32) {
+        self.set_target_window_size(bytes);
+    }
 }
 
 impl<IO: AsyncRead + AsyncWrite + Unpin> H2Server<IO> {
@@ -67,13 +79,18 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> H2Server<IO> {
         loop {
             match self.connection.poll_accept(cx) {
                 Poll::Ready(Some(Ok((request, respond)))) => {
-                    if let Some(incoming) = Incoming::read(request, respond) {
+                    if let Some(incoming) = Incoming::read(request, respond, self.windows.lagging.add()) {
                         return Poll::Ready(Some(Ok(incoming)));
                     }
                 }
                 Poll::Ready(Some(Err(error))) => return Poll::Ready(Some(Err(H2Error::of(&error)))),
                 Poll::Ready(None) => return Poll::Ready(None),
-                Poll::Pending => return self.keep_alive.poll(cx).map(|dead| Some(Err(dead))),
+                Poll::Pending => {
+                    let dead = self.keep_alive.poll(cx);
+                    // The limits have the window for this side's number of streams.
+                    self.windows.adapt(cx, &mut self.connection, self.keep_alive.is_long_link(), 0);
+                    return dead.map(|dead| Some(Err(dead)));
+                }
             }
         }
     }
@@ -97,11 +114,12 @@ pub struct Incoming {
     pub token: Option<Zeroizing<String>>,
     respond: SendResponse<Bytes>,
     receive: RecvStream,
+    lag: Lag,
 }
 
 impl Incoming {
     /// Reads a request. Answers invalid ones itself, and returns `None` then.
-    fn read(request: Request<RecvStream>, respond: SendResponse<Bytes>) -> Option<Incoming> {
+    fn read(request: Request<RecvStream>, respond: SendResponse<Bytes>, lag: Lag) -> Option<Incoming> {
         let (head, receive) = request.into_parts();
         let mut values = head.headers.get_all(super::HEADER_E2E).iter();
         let e2e = match (values.next(), values.next()) {
@@ -113,9 +131,12 @@ impl Incoming {
         let is_connect = head.method == Method::CONNECT;
         let ask = Ask { authority, e2e: e2e == Some(true) };
         let token = bearer::token(&head.headers);
-        let incoming = Incoming { ask, token, respond, receive };
+        let incoming = Incoming { ask, token, respond, receive, lag };
         let (status, why) = if !is_connect {
-            (StatusCode::METHOD_NOT_ALLOWED, "only CONNECT is supported, with one stream per connection")
+            (
+                StatusCode::METHOD_NOT_ALLOWED,
+                "only CONNECT is supported; clients of gRPC or HTTP need a listener with `transport: tcp`",
+            )
         } else if incoming.ask.authority.is_empty() {
             (StatusCode::BAD_REQUEST, "CONNECT without an authority, which is the name of the service")
         } else if e2e.is_none() {
@@ -133,7 +154,8 @@ impl Incoming {
     /// The peer has cancelled the request, or the connection has ended.
     pub fn accept(mut self) -> Result<H2Stream, H2Error> {
         let sent = self.respond.send_response(Response::new(()), false);
-        sent.map(|send| H2Stream::new(send, self.receive, None)).map_err(|error| H2Error::of(&error))
+        sent.map(|send| H2Stream::new(send, self.receive, self.lag, None))
+            .map_err(|error| H2Error::of(&error))
     }
 
     /// Refuses the stream. The peer receives the code and the first 512 characters of the message. A

@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::SEND_BUFFER;
 use super::error::H2Error;
+use super::window::Lag;
 use crate::copy::{copied, put};
 
 /// The most that one write accepts, so that one stream does not reserve the whole window of the connection.
@@ -26,6 +27,7 @@ pub struct H2Stream {
     receive: RecvStream,
     /// Received but unread data. Reading it reopens the window.
     unread: Bytes,
+    lag: Lag,
     is_shut: bool,
     connection: Option<ClientConnection>,
 }
@@ -61,9 +63,10 @@ impl H2Stream {
     pub(super) fn new(
         send: SendStream<Bytes>,
         receive: RecvStream,
+        lag: Lag,
         connection: Option<ClientConnection>,
     ) -> H2Stream {
-        H2Stream { send, receive, unread: Bytes::new(), is_shut: false, connection }
+        H2Stream { send, receive, unread: Bytes::new(), lag, is_shut: false, connection }
     }
 
     /// Resets both directions with this reason.
@@ -130,7 +133,9 @@ impl AsyncRead for H2Stream {
             return Poll::Ready(Ok(()));
         }
         while this.unread.is_empty() {
-            match ready!(this.receive.poll_data(cx)) {
+            let polled = this.receive.poll_data(cx);
+            this.lag.set(matches!(polled, Poll::Ready(Some(Ok(_)))));
+            match ready!(polled) {
                 Some(Ok(data)) => this.unread = data,
                 Some(Err(error)) if error.is_reset() && error.reason() == Some(Reason::NO_ERROR) => {
                     return Poll::Ready(Ok(()));

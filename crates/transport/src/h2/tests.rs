@@ -96,7 +96,8 @@ impl Pair {
     }
 }
 
-#[tokio::test]
+// With a running clock, a busy machine would look like a long link, whose further pings have no room in these pipes.
+#[tokio::test(start_paused = true)]
 async fn data_flows_both_ways_through_tiny_pipes() {
     // Both sides write the preface and the settings before they read, which hardly fit into the pipe.
     let mut pair = pair(duplex(64), Limits::default()).await;
