@@ -13,6 +13,7 @@ mod hardware;
 mod idle;
 mod issuance;
 mod latency;
+mod links;
 mod live;
 mod million;
 mod offline;
@@ -44,6 +45,7 @@ const BENCHES: &[(&str, Bench)] = &[
     ("idle", idle::main),
     ("issuance", issuance::main),
     ("latency", latency::main),
+    ("links", links::main),
     ("live", live::main),
     ("million", million::main),
     ("offline", offline::main),

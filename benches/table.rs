@@ -25,6 +25,7 @@ const SECTIONS: [(&str, &[&str]); 4] = [
         &[
             "handshakes",
             "carry",
+            "links",
             "idle",
             "latency",
             "grpc",
@@ -50,7 +51,8 @@ const SECTIONS: [(&str, &[&str]); 4] = [
 ];
 
 /// The benchmarks that run the proxy's code in this program. They need neither the binary nor other CAs.
-const OF_THE_PROXY: [&str; 7] = ["handshakes", "carry", "idle", "latency", "grpc", "live", "rotations"];
+const OF_THE_PROXY: [&str; 8] =
+    ["handshakes", "carry", "links", "idle", "latency", "grpc", "live", "rotations"];
 /// The baselines. A benchmark omits the rows of one that is not installed.
 const PROXIES: [&str; 4] = ["nginx", "haproxy", "stunnel", "envoy"];
 const ISSUERS: [&str; 6] = ["cfssl", "bao", "pebble", "caddy", "softhsm2-util", "python3"];

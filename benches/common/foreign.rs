@@ -64,9 +64,14 @@ impl Program {
 
     /// A tunnel pair to `backend`: listener, then dialer.
     pub(crate) fn pair(self, dir: &Path, backend: SocketAddr) -> Result<Vec<Child>, Failure> {
-        let listener = self.start(dir, Job::Listen(backend), false)?;
-        let dialer = self.start(dir, Job::Dial(listener.address), false)?;
+        let listener = self.end(dir, true, backend)?;
+        let dialer = self.end(dir, false, listener.address)?;
         Ok(vec![listener, dialer])
+    }
+
+    /// The listener or the dialer of a pair, which connects to `to`.
+    pub(crate) fn end(self, dir: &Path, listens: bool, to: SocketAddr) -> Result<Child, Failure> {
+        self.start(dir, if listens { Job::Listen(to) } else { Job::Dial(to) }, false)
     }
 
     fn start(self, dir: &Path, job: Job, pinned: bool) -> Result<Child, Failure> {
