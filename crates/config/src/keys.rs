@@ -136,7 +136,7 @@ sections! {
         agent: Option<Spanned<RawAgent>> = "", || section("agent");
         /// TLS settings of all listeners and peers; their own keys replace these
         tls: Option<RawTls> = "", || section("tls");
-        /// limits of all listeners and peers; their own keys replace these
+        /// limits of all listeners, and timeouts of all peers; their own keys replace these
         limits: Option<RawLimits> = "", || section("limits");
         /// public domains to watch in Certificate Transparency logs; an unknown certificate for one raises an alarm
         watch_ct: Option<RawWatchCt> = "none", || section("watch_ct");
@@ -401,10 +401,14 @@ sections! {
         name: Option<Text> = "`TRANSPORT-PORT`, made unique", text;
         /// `tcp`, `h2`, `ws` or `quic`; `postgres` for clients of PostgreSQL
         transport: Text = "", || one_of(&TRANSPORTS);
-        /// HOST:PORT to listen on; a name means all its addresses on this machine
-        address: Text = "", text;
+        /// HOST:PORT to listen on; a name means all its addresses on this machine, and PORT alone means `0.0.0.0`
+        address: Text = "", number;
         /// the service, HOST:PORT or `unix:/path`; without one, callers can connect but reach nothing
-        forward: Option<Text> = "none", text;
+        forward: Option<Text> = "none", number;
+        /// IP address from which the service is called, so that it can tell listeners apart
+        forward_from: Option<Text> = "chosen by the system", text;
+        /// ALPN protocols of the service, the preferred one first; `tcp` only
+        alpn: Option<Tree> = "`http/1.1`, `h2`", || one_or_more(&text());
         /// who may connect
         allow: Option<Tree> = "with `forward` nobody, else everybody", || section("allow");
         /// bearer tokens that are accepted instead of certificates; with `mtls: false`, not over `tcp`
@@ -454,15 +458,14 @@ sections! {
         send: Option<Text> = "`false`", flag;
     }
 
-    /// `limits`, of the file, a listener or a peer. A peer has only the timeouts: it accepts no callers.
+    /// `limits`, of the file, a listener or a peer. A peer takes only the timeouts from the top level.
     "limits" RawLimits, shown as ShownLimits {
-        /// connections of a listener at once
+        /// connections of a listener at once; in a peer's own `limits`, the clients of its local port
         connections: Option<Text> = code(defaults::LISTENER_CONNECTIONS_MAX), number;
-        /// streams of one connection at once, `h2` and `quic`; each may buffer 1 MiB that the service does
-        /// not read
+        /// streams of one connection at once, on an `h2` or `quic` listener; a peer opens more connections as needed
         streams: Option<Text> = code(defaults::LISTENER_STREAMS_MAX), number;
-        /// handshakes of a listener at once
-        handshakes: Option<Text> = code(defaults::LISTENER_HANDSHAKES_MAX), number;
+        /// handshakes of a listener at once; in a peer's own `limits`, those of the peer. Further clients wait
+        handshakes: Option<Text> = format!("`{}`; a peer: `{}`", defaults::LISTENER_HANDSHAKES_MAX, defaults::DIALS_AT_ONCE), number;
         /// closes a connection after this time without a byte in either direction
         idle_timeout: Option<Text> = "`off`", text;
         /// closes an idle connection after this time, once one side has closed its direction
@@ -482,9 +485,17 @@ sections! {
         transport: Text = "", || one_of(&TRANSPORTS);
         /// HOST:PORT of that listener; if a name has several addresses, the first that answers is used
         address: Text = "", text;
-        /// local HOST:PORT whose plaintext connections are forwarded to the peer; keep it on loopback.
-        /// Without it the node only keeps a connection open
-        listen: Option<Text> = "none", text;
+        /// local HOST:PORT or `unix:/path`, whose plaintext connections are forwarded to the peer; PORT alone means
+        /// `127.0.0.1`. Without it the node only keeps a connection open
+        listen: Option<Text> = "none", number;
+        /// owner of the Unix socket, by name or number
+        owner: Option<Text> = "the node's user", number;
+        /// group of the Unix socket, by name or number
+        group: Option<Text> = "that of a new file in its directory", number;
+        /// mode of the Unix socket: `0600`, `0660` or `0666`
+        mode: Option<Text> = "`0600`; with `group`, `0660`", number;
+        /// the ALPN protocol that the local clients speak, such as `h2` for a gRPC server; `tcp` only
+        alpn: Option<Tree> = "none", || one_or_more(&text());
         /// no TLS from this node, because a proxy on the way starts it
         plaintext: Option<Text> = "`false`", flag;
         /// TLS settings of this peer, which override the top-level ones; a SPIFFE ID and `by-name` need `strict: true`
@@ -502,7 +513,7 @@ sections! {
         path: Option<Text> = code(WS_PATH), text;
         /// file with the bearer token to send to the peer; something else keeps it current. Not over `tcp`
         bearer_file: Option<Text> = "none", text;
-        /// timeouts of this peer, which override the top-level ones
+        /// limits of this peer, which override the top-level ones
         limits: Option<RawLimits> = "the top-level value", || section("peer_limits");
     }
 }

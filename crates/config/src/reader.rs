@@ -287,6 +287,10 @@ impl Reader<'_> {
             serde_saphyr::Error::SerdeMissingField { field, .. } => {
                 at_line(&format!("missing key `{field}`"))
             }
+            _ if self.has_unquoted_address(line) => {
+                at_line("an address that begins with `*` or `[` needs quotes")
+                    .fact("expected", "as \"*:9443\" or \"[::]:9443\"")
+            }
             error => match yaml_error::own_message(error) {
                 Some(message) => at_line(message),
                 None if self.is_printable() => at_line(&shortened(&yaml_error::parser_message(error))),
@@ -294,6 +298,13 @@ impl Reader<'_> {
                 None => at_line("the document is not valid"),
             },
         }
+    }
+
+    /// Returns true if a value in this line is an address that YAML takes for an alias or a list.
+    fn has_unquoted_address(&self, line: u64) -> bool {
+        let text = usize::try_from(line).ok().and_then(|line| self.text.lines().nth(line.checked_sub(1)?));
+        let mut words = text.unwrap_or_default().split([' ', ',', '}']);
+        words.any(|word| word.starts_with("*:") || word.starts_with('[') && is_address(word))
     }
 
     /// Adds file and line, and the line's text if it may be printed.

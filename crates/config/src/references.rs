@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 
 use super::keys::{RawConfig, RawTls};
 use super::reader::{FileContent, NeededFile, Reader};
+use crate::checks::own_addresses::OwnAddress;
 use crate::sections::crl::CrlReference;
 use crate::sections::tls::Base;
 
@@ -33,6 +34,7 @@ pub(super) struct References {
     crls: Vec<CrlReference>,
     /// The workloads, with the lines of their sockets.
     workloads: Vec<(certus_node::WorkloadSpec, u64)>,
+    addresses: Vec<OwnAddress>,
 }
 
 /// A `tls` section that names certificates.
@@ -135,6 +137,7 @@ impl Reader<'_> {
             Some((bearer, format!("listeners.{}.bearer.keys", spec.name), line))
         });
         let bearer_keys = bearer_keys.collect();
+        let addresses = OwnAddress::all(raw, listeners, peers);
         let listeners = raw.listeners.iter().flatten().zip(listeners).map(|(raw, spec)| {
             let prefix = format!("listeners.{}.tls", spec.name);
             (prefix, raw.value.tls.as_ref(), spec.tls.mtls != Mtls::Off, Verifiers::of_listener(spec))
@@ -163,6 +166,7 @@ impl Reader<'_> {
         };
         let socket_lines = raw.workloads.iter().flatten().map(|raw| raw.socket.referenced.line());
         Ok(References {
+            addresses,
             workloads: self.workloads(raw)?.into_iter().zip(socket_lines).collect(),
             document: self.path.to_owned(),
             token,
@@ -236,6 +240,13 @@ impl References {
             findings.extend(
                 workload.check_for_owner().err().map(|why| finding(true, key, &self.document, *line, why)),
             );
+        }
+        for address in self.addresses.iter().filter(|_| options.files) {
+            let error = address.check().err().map(|why| (true, why));
+            let found = error.or_else(|| address.needs_privileges().map(|why| (false, why)));
+            findings.extend(found.map(|(is_error, why)| {
+                finding(is_error, address.key.clone(), &self.document, address.line, why)
+            }));
         }
         findings.sort_by_key(|finding| finding.line);
         findings

@@ -10,8 +10,8 @@ use super::value_schema::allow;
 pub fn schema() -> Value {
     let mut definitions: Map<String, Value> =
         SECTIONS[1..].iter().map(|(name, keys)| ((*name).to_owned(), object(keys.iter()))).collect();
-    let timeouts = RawLimits::KEYS.iter().filter(|key| key.name.ends_with("_timeout"));
-    definitions.insert("peer_limits".to_owned(), object(timeouts));
+    let of_peers = RawLimits::KEYS.iter().filter(|key| key.name != "streams");
+    definitions.insert("peer_limits".to_owned(), object(of_peers));
     definitions.insert("allow".to_owned(), allow());
 
     let mut schema = object(RawConfig::KEYS.iter());

@@ -1,6 +1,7 @@
 //! One module for each section of the file.
 
 pub(crate) mod acme;
+mod addresses;
 pub(crate) mod allow;
 pub(crate) mod bearer;
 pub(crate) mod certificates;

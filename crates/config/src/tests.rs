@@ -2,6 +2,7 @@
 
 use super::*;
 
+mod addresses;
 mod listeners;
 mod mesh;
 mod mutated;

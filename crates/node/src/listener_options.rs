@@ -4,7 +4,7 @@ use certus_pki::csr_policy::NamePattern;
 use certus_pki::{AcceptPolicy, Allow, KeyPolicy, Lifetime};
 
 /// The default limit of connections. An idle connection takes two sockets and 8 KiB.
-pub(crate) const CONNECTIONS_MAX: usize = certus_pki::defaults::LISTENER_CONNECTIONS_MAX;
+const CONNECTIONS_MAX: usize = certus_pki::defaults::LISTENER_CONNECTIONS_MAX;
 /// The usual limit of gRPC servers. Each stream's window limits its memory.
 const STREAMS_MAX: u32 = certus_pki::defaults::LISTENER_STREAMS_MAX;
 /// The default limit of concurrent handshakes. A handshake takes a quarter of a millisecond of one core, and

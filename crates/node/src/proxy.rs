@@ -5,6 +5,7 @@
 //! of its peers is no longer trusted.
 
 mod bearer;
+mod dial_queue;
 mod dialer;
 mod listener;
 mod stream;
@@ -19,6 +20,7 @@ mod context;
 pub(crate) mod credentials;
 mod error;
 pub(crate) mod plaintext_clients;
+mod postgres_sessions;
 pub(crate) mod reload;
 pub(crate) mod replaceable;
 pub(crate) mod shadow;
@@ -26,6 +28,7 @@ pub(crate) mod tokens;
 pub(crate) mod traffic;
 pub(crate) mod validate;
 
+pub use certus_runtime::net::listen::check_own_address;
 pub use certus_transport::proxy_protocol;
 pub use context::ProxyContext;
 pub(crate) use credentials::agent_credentials::OwnSources;
@@ -33,11 +36,13 @@ pub use credentials::credential_store::CredentialStore;
 pub use credentials::crls::check_crl;
 pub(crate) use credentials::issued::{Issuer, Succession, related_stand_in};
 pub(crate) use credentials::stale_gate::{NEVER, StaleGate};
+pub use dialer::unix_socket::check_socket;
 pub use error::ProxyError;
 pub use plaintext_clients::{PlaintextClient, PlaintextClients, PlaintextStatus};
 pub use reload::Reloaded;
 pub use running::Proxy;
 pub(crate) use shadow::{LiveEndpoints, Shadow};
 pub use stream::sniff;
+pub use validate::check_source_address;
 
 pub use crate::report::failures::{Failure, Failures};

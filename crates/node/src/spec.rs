@@ -5,7 +5,8 @@ mod staleness;
 pub use staleness::{OnStale, Staleness};
 
 use std::fmt;
-use std::path::PathBuf;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 
 use certus_pki::csr_policy::NamePattern;
 use certus_pki::{AcceptPolicy, AgentId, Allow, ClusterName, KeyPolicy, Lifetime, San, SpiffeId, UnixTime};
@@ -217,6 +218,11 @@ pub struct ListenerSpec {
     pub address: String,
     /// The service. Without one, clients can only keep a link.
     pub forward: Option<Backend>,
+    /// The source address of the connections to the service.
+    pub forward_from: Option<IpAddr>,
+    /// The service's ALPN protocols, the preferred one first; `tcp` only. If empty, a client that offers `h2` but not
+    /// `http/1.1` gets `h2`.
+    pub alpn: Vec<String>,
     /// The clients that may connect.
     pub allow: Allow,
     /// The bearer tokens that are accepted instead of certificates; not over `tcp`, which has no place for
@@ -271,6 +277,8 @@ impl ListenerSpec {
             transport,
             address: address.into(),
             forward: Some(forward),
+            forward_from: None,
+            alpn: Vec::new(),
             allow,
             bearer: None,
             tls: TlsSpec::cluster(),
@@ -314,6 +322,24 @@ impl fmt::Display for PeerId {
     }
 }
 
+/// The owner, group and mode of a Unix socket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SocketAccess {
+    /// A user's name or number; by default the node's user.
+    pub owner: Option<String>,
+    /// A group's name or number; by default that of a new file in the directory.
+    pub group: Option<String>,
+    /// The permission bits. A client needs the permission to write.
+    pub mode: u32,
+}
+
+impl Default for SocketAccess {
+    /// Admits only the node's user.
+    fn default() -> SocketAccess {
+        SocketAccess { owner: None, group: None, mode: 0o600 }
+    }
+}
+
 /// A peer: the listener of another node, and the local port that is proxied to it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PeerSpec {
@@ -325,9 +351,17 @@ pub struct PeerSpec {
     pub transport: Transport,
     /// `host:port` of the other node's listener.
     pub address: String,
-    /// `host:port` of the local port. It accepts plaintext, so it should be on loopback. Without one, the
-    /// node only keeps a link to the peer.
+    /// `host:port` of the local port, or `unix:PATH`. It accepts plaintext, so a port should be on loopback. Without one,
+    /// the node only keeps a link to the peer.
     pub listen: Option<String>,
+    /// Who may connect, if `listen` is a Unix socket.
+    pub socket_access: SocketAccess,
+    /// The ALPN protocol that the local clients speak, for a server that requires one; `tcp` only.
+    pub alpn: Option<String>,
+    /// The most clients of the local port.
+    pub connections_max: usize,
+    /// The most handshakes that run at once. Further clients wait.
+    pub handshakes_max: usize,
     /// The TLS settings.
     pub tls: TlsSpec,
     /// No TLS here: the listener has `plaintext` set too, or a proxy on the way adds TLS.
@@ -363,6 +397,11 @@ impl fmt::Debug for PeerSpec {
 }
 
 impl PeerSpec {
+    /// Returns the path of the local port, if that is a Unix socket.
+    pub fn socket(&self) -> Option<&Path> {
+        self.listen.as_ref()?.strip_prefix("unix:").map(Path::new)
+    }
+
     /// Returns the workload that a worker expects at this address: the SPIFFE ID of a workload in `required_sans`, if
     /// `id` is [`PeerId::ByName`] and the peer has no roots of its own. It takes the place of the host name, which
     /// a workload's certificate does not have.
@@ -385,6 +424,10 @@ impl PeerSpec {
             transport,
             address: address.into(),
             listen: Some(listen.into()),
+            socket_access: SocketAccess::default(),
+            alpn: None,
+            connections_max: certus_pki::defaults::LISTENER_CONNECTIONS_MAX,
+            handshakes_max: certus_pki::defaults::DIALS_AT_ONCE,
             tls: TlsSpec::cluster(),
             plaintext: false,
             e2e: E2e::default(),

@@ -1,6 +1,7 @@
-//! PostgreSQL's negotiation before TLS, for clients and servers (its manual, "Frontend/Backend Protocol").
+//! PostgreSQL's negotiation before TLS and its cancel keys, for clients and servers (its manual, "Frontend/Backend Protocol").
 
 use std::io;
+use std::ops::{ControlFlow, RangeInclusive};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -15,6 +16,8 @@ const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 const GSS_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30];
 /// The code of a CancelRequest, which the server does not answer.
 const CANCEL_CODE: [u8; 4] = [0x04, 0xd2, 0x16, 0x2e];
+/// The length of a CancelRequest. Its key has 4 bytes, and up to 256 since protocol 3.2.
+const CANCEL_BYTES: RangeInclusive<usize> = 16..=268;
 /// The code of AuthenticationSASL, which the names of the mechanisms follow.
 const SASL_CODE: [u8; 4] = [0, 0, 0, 10];
 /// A client asks once for each kind of encryption.
@@ -40,19 +43,29 @@ pub async fn request_tls<S: AsyncRead + AsyncWrite + Unpin>(
     })
 }
 
-/// Answers the requests of a listener's client. Returns false if the client continues in plaintext.
-pub async fn offer_tls(client: &mut TcpStream) -> io::Result<bool> {
+/// How a listener's client continues after its requests for encryption.
+pub enum Opening {
+    /// With a TLS handshake.
+    Tls,
+    /// With this CancelRequest in plaintext, which is still unread.
+    Cancel(Vec<u8>),
+    /// With other plaintext.
+    Plaintext,
+}
+
+/// Answers the requests of a listener's client.
+pub async fn offer_tls(client: &mut TcpStream) -> io::Result<Opening> {
     let mut first = [0; 8];
     let mut requests = 0;
     while requests < REQUESTS_MAX {
         match client.peek(&mut first).await? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             // Not the length of a message: the client begins with the handshake (`sslnegotiation=direct`).
-            _ if first[0] != 0 => return Ok(true),
+            _ if first[0] != 0 => return Ok(Opening::Tls),
             1..8 => tokio::time::sleep(PEEK_PAUSE).await,
             _ if first == SSL_REQUEST => {
                 client.read_exact(&mut first).await?;
-                return client.write_all(b"S").await.map(|()| true);
+                return client.write_all(b"S").await.map(|()| Opening::Tls);
             }
             _ if first == GSS_REQUEST => {
                 client.read_exact(&mut first).await?;
@@ -62,7 +75,49 @@ pub async fn offer_tls(client: &mut TcpStream) -> io::Result<bool> {
             _ => break,
         }
     }
-    Ok(false)
+    let [length @ .., _, _, _, _] = first;
+    let length = u32::from_be_bytes(length) as usize;
+    if first[4..] != CANCEL_CODE || !CANCEL_BYTES.contains(&length) {
+        return Ok(Opening::Plaintext);
+    }
+    let mut request = vec![0; length];
+    while client.peek(&mut request).await? < length {
+        tokio::time::sleep(PEEK_PAUSE).await;
+    }
+    Ok(Opening::Cancel(request))
+}
+
+/// Returns the process id and secret key in a CancelRequest, as BackendKeyData has them.
+pub fn key_of_cancel(request: &[u8]) -> &[u8] {
+    request.get(8..).unwrap_or_default()
+}
+
+/// Finds BackendKeyData in the first messages of a server.
+#[derive(Default)]
+pub struct CancelKeyFinder {
+    /// The beginning of a message.
+    pending: Vec<u8>,
+}
+
+impl CancelKeyFinder {
+    /// Takes the next data from the server. Breaks with the process id and secret key, or with `None` if the session
+    /// begins without them.
+    pub fn feed(&mut self, data: &[u8]) -> ControlFlow<Option<Vec<u8>>> {
+        self.pending.extend_from_slice(data);
+        while let Some(&[kind, ref length @ ..]) = self.pending.first_chunk::<5>() {
+            let length = u32::from_be_bytes(*length) as usize;
+            // ReadyForQuery ends the start of a session.
+            if kind == b'Z' || !(4..=MESSAGE_BYTES_MAX).contains(&length) {
+                return ControlFlow::Break(None);
+            }
+            let Some(body) = self.pending.get(5..=length) else { break };
+            if kind == b'K' {
+                return ControlFlow::Break(Some(body.to_vec()));
+            }
+            self.pending.drain(..=length);
+        }
+        ControlFlow::Continue(())
+    }
 }
 
 /// Returns the ErrorResponse for a client without TLS.
@@ -72,7 +127,7 @@ pub fn tls_required() -> Vec<u8> {
 
 /// Reads the startup message of a client of a peer's local port. That port has no TLS, so requests for encryption
 /// are declined.
-pub async fn read_startup(client: &mut TcpStream) -> io::Result<Vec<u8>> {
+pub async fn read_startup<S: AsyncRead + AsyncWrite + Unpin>(client: &mut S) -> io::Result<Vec<u8>> {
     for _ in 0..=REQUESTS_MAX {
         let startup = read_with_length(client).await?;
         if startup != SSL_REQUEST && startup != GSS_REQUEST {
@@ -130,4 +185,28 @@ async fn read_with_length<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<Ve
 fn message(kind: u8, body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(body.len() + 4).unwrap_or(u32::MAX);
     [&[kind][..], &length.to_be_bytes(), body].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cancel_key_is_found_however_the_messages_are_split() {
+        let (authenticated, ready) = (message(b'R', &[0; 4]), message(b'Z', b"I"));
+        let status = message(b'S', b"application_name\0K\0");
+        let key = message(b'K', &[7; 36]);
+        for (messages, expected) in [
+            (vec![&authenticated, &status, &key, &ready], Some(vec![7; 36])),
+            (vec![&authenticated, &ready, &key], None),
+            (vec![&b"HTTP/1.1 400".to_vec()], None),
+        ] {
+            let data: Vec<u8> = messages.into_iter().flatten().copied().collect();
+            for size in 1..=data.len() {
+                let mut finder = CancelKeyFinder::default();
+                let found = data.chunks(size).try_for_each(|chunk| finder.feed(chunk));
+                assert_eq!(found, ControlFlow::Break(expected.clone()), "{size}");
+            }
+        }
+    }
 }

@@ -19,7 +19,7 @@ Examples:
   certus config check certus.yaml
   certus config check certus.yaml --role worker --json
   certus config check certus.yaml --no-files
-      on another machine than the node's: does not read the files that it names"
+      on another machine than the node's: does not check its files and addresses"
     )]
     Check(CheckConfig),
     /// Print the effective configuration, with all defaults and without secrets
@@ -40,7 +40,7 @@ Examples:
 pub(crate) struct CheckConfig {
     #[command(flatten)]
     pub(crate) document: Document,
-    /// Do not open the files that the configuration names
+    /// Do not open the files that the configuration names, or look for its addresses on this machine
     #[arg(long)]
     pub(crate) no_files: bool,
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::os::fd::AsFd;
 
 use certus_os::service_manager::Notify;
+use certus_pki::Sha256;
 use certus_runtime::net::listen::sockets::Listening;
 
 /// The names of the stored sockets.
@@ -22,6 +23,9 @@ impl Store {
             match (received.take_tcp_listener(index), received.take_udp_socket(index)) {
                 (Ok(Some(tcp)), _) => sockets.push(Listening::Tcp(tcp)),
                 (_, Ok(Some(udp))) => sockets.push(Listening::Udp(udp)),
+                _ if let Ok(Some(unix)) = received.take_unix_listener(index) => {
+                    sockets.push(Listening::Unix(unix))
+                }
                 _ => {
                     tracing::warn!(index, "the service manager passed a file that is not a listening socket")
                 }
@@ -51,6 +55,10 @@ impl Store {
 /// Returns the protocol and address of a socket. A colon would separate two names (`LISTEN_FDNAMES`,
 /// sd_listen_fds(3)).
 fn name(socket: &Listening) -> Option<String> {
+    if let Some(path) = socket.path() {
+        // A path may have characters that a name must not have.
+        return Some(format!("unix-{}", Sha256::of(path.as_os_str().as_encoded_bytes())).replace(':', "_"));
+    }
     let kind = if matches!(socket, Listening::Udp(_)) { "udp" } else { "tcp" };
     Some(format!("{kind}-{}", socket.address().ok()?).replace(':', "_"))
 }

@@ -81,7 +81,7 @@ async fn taken_ports(targets: &Targets, data_dir: &Path) -> Vec<Finding> {
         addresses.extend(listeners.map(|one| {
             (format!("listener {}", one.name), one.address.clone(), one.transport == Transport::Quic)
         }));
-        let peers = config.peers.iter();
+        let peers = config.peers.iter().filter(|peer| peer.socket().is_none());
         addresses
             .extend(peers.filter_map(|one| Some((format!("peer {}", one.name), one.listen.clone()?, false))));
     }

@@ -101,7 +101,12 @@ pub(super) fn limits(targets: &Targets, running: &[Process]) -> Check {
         };
         let wanted = wanted(targets, data_dir);
         let shown = files.map_or_else(|| "unlimited".to_owned(), thousands);
-        seen.push(format!("{shown} open files for {whose}, {} needed", thousands(wanted)));
+        let needed = if targets.config.is_some() || certus_server::has_manager(data_dir) {
+            format!("{} needed", thousands(wanted))
+        } else {
+            "--config FILE shows how many it needs".to_owned()
+        };
+        seen.push(format!("{shown} open files for {whose}, {needed}"));
         findings.extend(files.and_then(|files| too_few_files(files, wanted, data_dir)));
     }
     if seen.is_empty() && running.is_empty() {
@@ -132,7 +137,10 @@ fn wanted(targets: &Targets, data_dir: &Path) -> u64 {
     let own =
         if certus_server::has_manager(data_dir) { certus_pki::defaults::OPEN_FILES_MIN } else { RESERVED };
     let listeners = targets.config.iter().flat_map(|config| &config.listeners);
-    let carried: u64 = listeners.map(|listener| listener.limits.connections as u64).sum();
+    let peers = targets.config.iter().flat_map(|config| &config.peers).filter(|peer| peer.listen.is_some());
+    let limits =
+        listeners.map(|listener| listener.limits.connections).chain(peers.map(|peer| peer.connections_max));
+    let carried = limits.sum::<usize>() as u64;
     own + carried.saturating_mul(PER_CONNECTION)
 }
 
@@ -146,7 +154,7 @@ fn too_few_files(files: u64, wanted: u64, data_dir: &Path) -> Option<Finding> {
     );
     let diagnostic = Diagnostic::new(error_code::LOW_LIMIT, message)
         .compared(format!("{} open files", wanted.max(LEAST)), files)
-        .hint("raise LimitNOFILE= in its systemd unit or `ulimit -n`, or lower `connections` in `limits`");
+        .hint("raise LimitNOFILE= in its systemd unit or `ulimit -n`, or lower `limits.connections` of its listeners, and of each peer");
     Some(if files < LEAST { failure(diagnostic) } else { warning(diagnostic) })
 }
 

@@ -133,6 +133,7 @@ mod tests {
             ("web.example.com:8443", "web.example.com:8443", "web.example.com", None),
             ("https://web.example.com", "web.example.com:443", "web.example.com", None),
             ("HTTPS://web.example.com:8443/login?next=/", "web.example.com:8443", "web.example.com", None),
+            ("web.example.com.:9000", "web.example.com.:9000", "web.example.com", None),
             ("https://[::1]/", "[::1]:443", "::1", None),
             ("[::1]:443", "[::1]:443", "::1", None),
             ("postgres://app:pa:ss@db/app", "db:5432", "db", Some(Starttls::Postgres)),

@@ -23,6 +23,7 @@ mod high_availability;
 mod incidents;
 mod interop;
 mod kubernetes;
+mod network;
 mod node;
 mod observing;
 mod vault;

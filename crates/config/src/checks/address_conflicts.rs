@@ -1,7 +1,7 @@
 //! Refuses two listeners on one address, and a listener or peer that forwards to itself. Neither can work.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use certus_node::{Backend, ListenerSpec, PeerSpec, Transport};
 use certus_pki::Diagnostic;
@@ -25,14 +25,18 @@ impl Reader<'_> {
         let peers = raw.peers.iter().flatten().zip(peers).filter_map(|(raw, spec)| {
             Some((raw.value.listen.as_ref()?, spec.listen.as_deref()?, false, format!("peer {}", spec.name)))
         });
-        let mut used: HashMap<(bool, &str, Host), String> = HashMap::new();
+        let mut used: HashMap<(bool, u16, Host), String> = HashMap::new();
         for (raw, address, is_udp, by) in listeners.chain(peers) {
             let Some((host, port)) = split(address) else { continue };
+            let of_ip = |ip: IpAddr| {
+                let is_v4 = ip.is_ipv4();
+                (vec![Host::Ip(ip), Host::All { is_v4 }], vec![Host::Ip(ip), Host::Some { is_v4 }])
+            };
             let (conflicts, marks) = match host {
-                Host::Ip(ip) => {
-                    let all = Host::All { is_v4: ip.is_ipv4() };
-                    let some = Host::Some { is_v4: ip.is_ipv4() };
-                    (vec![host.clone(), all], vec![host, some])
+                Host::Ip(ip) => of_ip(ip),
+                Host::Name(name) if name == "localhost" => {
+                    let (v4, v6) = (of_ip(Ipv4Addr::LOCALHOST.into()), of_ip(Ipv6Addr::LOCALHOST.into()));
+                    ([v4.0, v6.0].concat(), [v4.1, v6.1].concat())
                 }
                 Host::All { is_v4 } => (vec![host.clone(), Host::Some { is_v4 }], vec![host]),
                 _ => (vec![host.clone()], vec![host]),
@@ -86,6 +90,8 @@ impl Reader<'_> {
 enum Host {
     Ip(IpAddr),
     Name(String),
+    /// The path of a Unix socket.
+    Path(String),
     /// Every address of a family: `0.0.0.0` or `[::]`.
     All {
         is_v4: bool,
@@ -97,11 +103,14 @@ enum Host {
 }
 
 /// Splits HOST:PORT. Returns `None` for port 0, for which the system chooses a free port.
-fn split(address: &str) -> Option<(Host, &str)> {
-    let (host, port) = address.rsplit_once(':').filter(|(_, port)| *port != "0")?;
+fn split(address: &str) -> Option<(Host, u16)> {
+    if let Some(path) = address.strip_prefix("unix:") {
+        return Some((Host::Path(path.to_owned()), 0));
+    }
+    let (host, port) = certus_pki::host_port::split(address).ok().filter(|(_, port)| *port != 0)?;
     let host = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(ip) if ip.is_unspecified() => Host::All { is_v4: ip.is_ipv4() },
-        Ok(ip) => Host::Ip(ip),
+        Ok(ip) => Host::Ip(ip.to_canonical()),
         Err(_) => Host::Name(host.to_ascii_lowercase()),
     };
     Some((host, port))

@@ -21,7 +21,9 @@ pub fn warnings(config: &Config, now: UnixTime) -> Vec<String> {
     }
     for peer in config.peers.iter().filter(|peer| !peer.plaintext) {
         tls_warnings(&format!("peer {}", peer.name), false, &peer.tls, now, &mut warnings);
-        if let Some(listen) = peer.listen.as_deref().filter(|listen| !is_loopback(listen)) {
+        if let Some(listen) =
+            peer.listen.as_deref().filter(|listen| peer.socket().is_none() && !is_loopback(listen))
+        {
             warnings.push(format!(
                 "peer {} listens on {listen}, not on loopback: callers from other machines use this node's identity",
                 peer.name

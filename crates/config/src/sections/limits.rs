@@ -1,7 +1,7 @@
 //! `limits` sections: each key of a listener or peer overrides the top-level key.
 
-use certus_node::{Limits, ListenerSpec, Times};
-use certus_pki::{Diagnostic, Lifetime};
+use certus_node::{Limits, ListenerSpec, PeerSpec, Times};
+use certus_pki::{Diagnostic, Lifetime, defaults};
 
 use crate::doc::Doc;
 use crate::keys::{RawLimits, ShownLimits};
@@ -49,15 +49,16 @@ impl Reader<'_> {
         Ok(times)
     }
 
-    /// Refuses limits of a peer that are for listeners only.
-    pub(super) fn check_peer_limits(&self, own: Option<&RawLimits>) -> Result<(), Diagnostic> {
-        let Some(own) = own else { return Ok(()) };
-        let keys =
-            [("connections", &own.connections), ("streams", &own.streams), ("handshakes", &own.handshakes)];
-        match keys.into_iter().find_map(|(key, raw)| Some((key, raw.as_ref()?))) {
-            Some((key, raw)) => Err(self.error_at(raw, &format!("{key}: only a listener has this limit"))),
-            None => Ok(()),
+    /// Reads the limits of a peer's own section. The top-level numbers are for listeners.
+    pub(super) fn peer_limits(&self, own: Option<&RawLimits>) -> Result<Limits, Diagnostic> {
+        if let Some(raw) = own.and_then(|own| own.streams.as_ref()) {
+            return Err(self.error_at(raw, "streams: only a listener has this limit"));
         }
+        let mut limits = self.limits(&Layers { own, file: None })?;
+        if own.is_none_or(|own| own.handshakes.is_none()) {
+            limits.handshakes = defaults::DIALS_AT_ONCE;
+        }
+        Ok(limits)
     }
 
     /// Refuses a drain timeout above [`DRAIN_MAX`].
@@ -90,7 +91,16 @@ pub(super) fn shown(listener: &ListenerSpec) -> Doc {
 }
 
 /// Returns a peer's section as `config info` prints it.
-pub(super) fn shown_times(times: Times) -> ShownLimits {
+pub(super) fn shown_of_peer(peer: &PeerSpec) -> Doc {
+    let limits = ShownLimits {
+        connections: Some(Doc::Number(peer.connections_max as u64)),
+        handshakes: Some(Doc::Number(peer.handshakes_max as u64)),
+        ..shown_times(peer.times)
+    };
+    limits.into()
+}
+
+fn shown_times(times: Times) -> ShownLimits {
     let or_off = |limit: Option<Lifetime>| limit.map_or(Doc::text("off"), Doc::text);
     ShownLimits {
         connections: None,

@@ -1,9 +1,7 @@
 //! `listeners` and `peers`: where a node accepts connections, and what it connects to. Refuses keys that
 //! contradict each other.
 
-use certus_node::{
-    Backend, E2e, ListenerSpec, Mtls, PeerId, PeerSpec, ProxyProtocol, TlsSpec, Transport, WS_PATH,
-};
+use certus_node::{E2e, ListenerSpec, Mtls, PeerId, PeerSpec, ProxyProtocol, TlsSpec, Transport, WS_PATH};
 use certus_pki::{AgentId, Allow, Diagnostic, KeyPolicy};
 use zeroize::Zeroizing;
 
@@ -14,7 +12,7 @@ use crate::choices::{E2E, TRANSPORTS, word_for};
 use crate::doc::Doc;
 use crate::keys::{RawListener, RawPeer, RawProxyProtocol, ShownListener, ShownPeer, ShownProxyProtocol};
 use crate::reader::{Reader, is_address};
-use crate::value::{Hidden, Layers, Text};
+use crate::value::{Hidden, Layers, Text, Tree};
 use certus_pki::csr_policy::NamePattern;
 
 impl Reader<'_> {
@@ -32,7 +30,9 @@ impl Reader<'_> {
         let mut spec = ListenerSpec {
             name: self.name(raw.name.as_ref())?,
             transport,
-            address: self.address("address", &raw.address)?,
+            address: self.listener_address(&raw.address)?,
+            forward_from: self.forward_from(raw, forward.as_ref())?,
+            alpn: self.alpn(raw.alpn.as_ref(), transport, raw.plaintext.as_ref())?,
             forward,
             allow,
             bearer: raw.bearer.as_ref().map(|raw| self.bearer(raw)).transpose()?,
@@ -111,7 +111,8 @@ impl Reader<'_> {
             _ if url.is_some() => Endpoint::PeerByUrl,
             _ => Endpoint::Peer,
         };
-        self.check_peer_limits(raw.limits.as_ref())?;
+        let limits = self.peer_limits(raw.limits.as_ref())?;
+        let listen = raw.listen.as_ref().map(|raw| self.local_port(raw)).transpose()?;
         let mut spec = PeerSpec {
             name: self.name(raw.name.as_ref())?,
             id,
@@ -120,7 +121,11 @@ impl Reader<'_> {
                 Some(url) => url.address.to_string(),
                 None => self.address("address", &raw.address)?,
             },
-            listen: raw.listen.as_ref().map(|raw| self.address("listen", raw)).transpose()?,
+            socket_access: self.socket_access(raw, listen.as_deref())?,
+            listen,
+            alpn: None,
+            connections_max: limits.connections,
+            handshakes_max: limits.handshakes,
             tls: self.tls(base, raw.tls.as_ref(), endpoint)?,
             plaintext: self.flag("plaintext", raw.plaintext.as_ref(), false)?,
             e2e: self.one_of_or("e2e", raw.e2e.as_ref(), &E2E, E2e::Auto)?,
@@ -132,6 +137,7 @@ impl Reader<'_> {
             bearer_file: raw.bearer_file.as_ref().map(|raw| self.path_of(raw)).transpose()?,
             times: self.times(&Layers { own: raw.limits.as_ref(), file: base.limits })?,
         };
+        spec.alpn = self.peer_alpn(raw, &spec)?;
         if let Some(workload) = workload {
             spec.tls.required_sans.insert(0, workload);
             if base.node != NodeKind::Worker || url.is_some() || spec.workload().is_none() {
@@ -235,12 +241,49 @@ impl Reader<'_> {
         digits.parse::<AgentId>().map(PeerId::Agent).map_err(|_| invalid(&"not a peer's id"))
     }
 
-    fn backend(&self, raw: &Text) -> Result<Backend, Diagnostic> {
-        match self.value(raw)?.text.strip_prefix("unix:") {
-            Some(path) if path.starts_with('/') => Ok(Backend::Unix(path.into())),
-            Some(_) => Err(self.error_at(raw, "forward: the path of a socket must begin with /")),
-            None => self.address("forward", raw).map(Backend::Tcp),
+    fn alpn(
+        &self,
+        raw: Option<&Tree>,
+        transport: Transport,
+        plaintext: Option<&Text>,
+    ) -> Result<Vec<String>, Diagnostic> {
+        /// RFC 7301 3.1.
+        const BYTES_MAX: usize = 255;
+        /// More than any service speaks.
+        const PROTOCOLS_MAX: usize = 16;
+        let Some(raw) = raw else { return Ok(Vec::new()) };
+        if transport != Transport::Tcp || self.flag("plaintext", plaintext, false)? {
+            let error = self.error_at(raw, "alpn: only `tcp` with TLS negotiates the protocol of a service");
+            return Err(error.hint("remove it; for clients or servers of gRPC, set `transport: tcp`"));
         }
+        let protocols: Vec<String> = self.list("alpn", raw)?.into_iter().map(|value| value.text).collect();
+        let is_valid = |protocol: &String| {
+            (1..=BYTES_MAX).contains(&protocol.len())
+                && protocol.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
+                && !["certus/", "certus-", "acme-tls/"].iter().any(|reserved| protocol.starts_with(reserved))
+        };
+        if !(1..=PROTOCOLS_MAX).contains(&protocols.len()) || !protocols.iter().all(is_valid) {
+            let error = self.error_at(raw, "alpn: not a list of a service's protocols");
+            return Err(error.fact("expected", format!("1 to {PROTOCOLS_MAX} names, as [h2, http/1.1]")));
+        }
+        Ok(protocols)
+    }
+
+    fn peer_alpn(&self, raw: &RawPeer, spec: &PeerSpec) -> Result<Option<String>, Diagnostic> {
+        let Some(tree) = &raw.alpn else { return Ok(None) };
+        let mut protocols = self.alpn(Some(tree), spec.transport, raw.plaintext.as_ref())?;
+        if protocols.len() > 1 {
+            let error = self.error_at(
+                tree,
+                "alpn: a peer offers one protocol, because its clients cannot learn the choice",
+            );
+            return Err(error.hint("name the one that the local clients speak"));
+        }
+        if matches!(spec.id, PeerId::Agent(_)) {
+            let error = self.error_at(tree, "alpn: an end-to-end session has its own protocol");
+            return Err(error.hint("remove it: between two nodes, every protocol passes without ALPN"));
+        }
+        Ok(protocols.pop())
     }
 
     fn check_plaintext(
@@ -328,6 +371,8 @@ pub(crate) fn shown_listener(spec: &ListenerSpec, file_has_crl: bool) -> Doc {
         transport: Some(Doc::text(spec.transport)),
         address: Some(Doc::text(&spec.address)),
         forward: spec.forward.as_ref().map(Doc::text),
+        forward_from: spec.forward_from.map(Doc::text),
+        alpn: (!spec.alpn.is_empty()).then(|| Doc::List(spec.alpn.iter().map(Doc::text).collect())),
         allow: Some(allow::shown(&spec.allow)),
         bearer: spec.bearer.as_ref().map(bearer::shown),
         plaintext: Some(Doc::Flag(spec.plaintext)),
@@ -349,6 +394,10 @@ pub(crate) fn shown_peer(spec: &PeerSpec, file_has_crl: bool) -> Doc {
         transport: Some(Doc::text(spec.transport)),
         address: Some(Doc::text(&spec.address)),
         listen: spec.listen.as_ref().map(Doc::text),
+        owner: spec.socket_access.owner.as_ref().map(Doc::text),
+        group: spec.socket_access.group.as_ref().map(Doc::text),
+        mode: spec.socket().map(|_| Doc::text(format!("{:04o}", spec.socket_access.mode))),
+        alpn: spec.alpn.as_ref().map(Doc::text),
         plaintext: Some(Doc::Flag(spec.plaintext)),
         tls: (!spec.plaintext).then(|| tls::shown(&spec.tls, false, None, crl)),
         e2e: Some(Doc::text(word_for(&E2E, &spec.e2e))),
@@ -357,7 +406,7 @@ pub(crate) fn shown_peer(spec: &PeerSpec, file_has_crl: bool) -> Doc {
         http_proxy: spec.http_proxy.as_ref().map(|_| Doc::text("(set)")),
         path: (spec.transport == Transport::Ws).then(|| Doc::text(&spec.path)),
         bearer_file: spec.bearer_file.as_ref().map(|path| Doc::text(path.display())),
-        limits: Some(limits::shown_times(spec.times).into()),
+        limits: Some(limits::shown_of_peer(spec)),
     };
     shown.into()
 }

@@ -285,7 +285,7 @@ listeners:
   - {{transport: tcp, address: 'a:2', limits: {{connections: 6, idle_timeout: off, half_closed_timeout: 2m}}}}
 peers:
   - {{id: {HEX}, transport: tcp, address: 'b:1'}}
-  - {{id: {HEX}, transport: tcp, address: 'b:2', limits: {{drain_timeout: 1s}}}}
+  - {{id: {HEX}, transport: tcp, address: 'b:2', limits: {{drain_timeout: 1s, connections: 7, handshakes: 8}}}}
 "
     );
     let config = parse(&text).unwrap();
@@ -295,8 +295,9 @@ peers:
     };
     let listeners: Vec<_> = config.listeners.iter().map(|it| (it.limits.connections, of(it.times))).collect();
     assert_eq!(listeners, [(5, (Some(3_600), None, 30)), (6, (None, Some(120), 30))]);
-    let peers: Vec<_> = config.peers.iter().map(|it| of(it.times)).collect();
-    assert_eq!(peers, [(Some(3_600), None, 30), (Some(3_600), None, 1)]);
+    let peers: Vec<_> =
+        config.peers.iter().map(|peer| (peer.connections_max, peer.handshakes_max, of(peer.times))).collect();
+    assert_eq!(peers, [(10_000, 256, (Some(3_600), None, 30)), (7, 8, (Some(3_600), None, 1))]);
     for (wrong, said) in [
         ("limits: {idle_timeout: 0s}", "idle_timeout"),
         ("limits: {drain_timeout: 2d}", "drain_timeout"),
@@ -305,7 +306,7 @@ peers:
         let error = parse(wrong).unwrap_err().to_string();
         assert!(error.contains(said), "{error}");
     }
-    // A peer accepts no handshakes.
-    let text = format!("peers: [{{id: {HEX}, transport: tcp, address: 'b:1', limits: {{handshakes: 1}}}}]");
-    assert!(parse(&text).unwrap_err().to_string().contains("handshakes"));
+    // A peer accepts no streams.
+    let text = format!("peers: [{{id: {HEX}, transport: tcp, address: 'b:1', limits: {{streams: 1}}}}]");
+    assert!(parse(&text).unwrap_err().to_string().contains("streams"));
 }

@@ -62,7 +62,7 @@ fn fields<T: for<'de> Deserialize<'de>>() -> BTreeSet<String> {
 
 #[test]
 fn the_schema_has_the_readers_keys() {
-    let is_timeout = |key: &String| key.ends_with("_timeout");
+    let is_of_peers = |key: &String| key != "streams";
     let schema = super::super::schema();
     for (section, keys) in [
         ("", fields::<RawConfig>()),
@@ -72,7 +72,7 @@ fn the_schema_has_the_readers_keys() {
         ("proxy_protocol", fields::<RawProxyProtocol>()),
         ("limits", fields::<RawLimits>()),
         ("peer", fields::<RawPeer>()),
-        ("peer_limits", fields::<RawLimits>().into_iter().filter(is_timeout).collect()),
+        ("peer_limits", fields::<RawLimits>().into_iter().filter(is_of_peers).collect()),
     ] {
         let object = if section.is_empty() { &schema } else { &schema["$defs"][section] };
         let known: BTreeSet<String> = object["properties"].as_object().unwrap().keys().cloned().collect();

@@ -9,7 +9,7 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::error_code;
 use certus_runtime::metrics::Metrics;
 use certus_runtime::net::listen::sockets::Inherited;
-use certus_runtime::net::listen::{Socket, bound_at, open_all};
+use certus_runtime::net::listen::{Socket, Wildcard, bound_at, open_all_as};
 use certus_tls::{Admission, Credentials, explain_source};
 use certus_transport::e2e::AgentKey;
 use parking_lot::RwLock;
@@ -20,6 +20,7 @@ use crate::proxy::credentials::credential_store::CredentialStore;
 use crate::proxy::credentials::stale_gate::StaleGate;
 use crate::proxy::error::ProxyError;
 use crate::proxy::plaintext_clients::PlaintextClients;
+use crate::proxy::postgres_sessions::PostgresSessions;
 use crate::proxy::tokens::SharedKeys;
 use crate::report::audit::{self, AuditKind, ConnectionDetails};
 use crate::report::failures::Failures;
@@ -53,6 +54,8 @@ pub struct ProxyContext {
     pub(crate) inherited: Inherited,
     /// The keys of bearer tokens.
     pub(crate) bearer_keys: SharedKeys,
+    /// The sessions that a cancel request may name. They outlive a reload of their listener.
+    pub(crate) postgres_sessions: PostgresSessions,
     /// The counts for the reports to the managers.
     pub(crate) links: Arc<Links>,
     /// The tasks of dialed HTTP/2 connections, which still send data after their streams have ended.
@@ -77,6 +80,7 @@ impl ProxyContext {
             held_until: None,
             inherited,
             bearer_keys: SharedKeys::default(),
+            postgres_sessions: PostgresSessions::default(),
             links: Arc::default(),
             h2_drivers: TaskTracker::new(),
         }
@@ -127,9 +131,10 @@ impl ProxyContext {
         &self,
         name: &str,
         address: &str,
+        wildcard: Wildcard,
     ) -> Result<(Vec<S>, SocketAddr), ProxyError> {
         let failed = |error| ProxyError::Listen { name: name.to_owned(), address: address.to_owned(), error };
-        let sockets: Vec<S> = open_all(name, address, &self.inherited).await.map_err(failed)?;
+        let sockets: Vec<S> = open_all_as(wildcard, name, address, &self.inherited).await.map_err(failed)?;
         let bound = sockets.first().map_or_else(|| Err(io::ErrorKind::AddrNotAvailable.into()), S::bound);
         let bound = bound.map_err(failed)?;
         tracing::info!(name, address = bound_at(&sockets), "listening");

@@ -7,3 +7,4 @@ pub(crate) mod h2;
 pub(crate) mod pool;
 pub(crate) mod quic;
 pub(crate) mod transport_probe;
+pub(crate) mod unix_socket;

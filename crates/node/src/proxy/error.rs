@@ -31,6 +31,14 @@ pub enum ProxyError {
         /// The option, and why QUIC does not support it.
         what: &'static str,
     },
+    /// This machine cannot provide a Unix socket or a source address.
+    #[error("`{name}`: {}", .why.message)]
+    Host {
+        /// The name of the listener or peer.
+        name: String,
+        /// The reason.
+        why: Diagnostic,
+    },
     /// Certificates or roots cannot be used.
     #[error("`{name}`: {}", .why.message)]
     Material {
@@ -45,13 +53,21 @@ impl Explain for ProxyError {
     fn explain(&self) -> Diagnostic {
         match self {
             ProxyError::Listen { address, error, .. } => {
+                let mut hint = listen_hint(address, error);
+                if error.kind() == io::ErrorKind::AddrInUse {
+                    hint.push_str(
+                        ". If this node has the port at another address, stop the node and start it again",
+                    );
+                }
                 Diagnostic::new(error_code::LISTEN, self.to_string())
                     .fact("the system says", error)
-                    .hint(listen_hint(address, error))
+                    .hint(hint)
             }
             ProxyError::NotOverQuic { .. } => Diagnostic::new(error_code::CONFIGURATION, self.to_string())
                 .compared("tcp, h2 or ws", Transport::Quic),
-            ProxyError::Material { name, why } => why.clone().fact("of", name),
+            ProxyError::Material { name, why } | ProxyError::Host { name, why } => {
+                why.clone().fact("of", name)
+            }
         }
     }
 }

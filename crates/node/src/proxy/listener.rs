@@ -8,4 +8,5 @@ pub(crate) mod h2;
 pub(crate) mod quic;
 
 pub(crate) mod backend;
+mod postgres_cancel;
 pub(crate) mod proxy_header;

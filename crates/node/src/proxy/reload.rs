@@ -9,13 +9,14 @@ use certus_runtime::clock::duration;
 use crate::proxy::credentials::credential_store::CredentialSpec;
 use crate::proxy::credentials::matching::{Match, best_match};
 use crate::proxy::dialer::outbound::Outbound;
+use crate::proxy::dialer::unix_socket::set_access;
 use crate::proxy::error::ProxyError;
 use crate::proxy::listener::inbound::Inbound;
 use crate::proxy::replaceable::Replaceable;
 use crate::proxy::running::{Proxy, Running};
 use crate::proxy::start::{
-    BoundListener, BoundPeer, bind_listener, bind_peer, credentials_for, new_inbound, new_outbound,
-    wanted_credentials,
+    BoundListener, BoundPeer, Ipv4Ports, bind_listener, bind_peer, credentials_for, new_inbound,
+    new_outbound, wanted_credentials,
 };
 use crate::spec::{ListenerSpec, PeerSpec};
 
@@ -72,7 +73,10 @@ impl Proxy {
         let wanted_credentials = wanted_credentials(&listeners, &peers);
         self.context.wallet.refresh_sources();
         // Everything that can fail comes first.
-        let next = async { Ok((self.next_listeners(listeners).await?, self.next_peers(peers).await?)) };
+        let ports = Ipv4Ports::of(&listeners, &peers);
+        let next = async {
+            Ok((self.next_listeners(listeners, &ports).await?, self.next_peers(peers, &ports).await?))
+        };
         let ((next_listeners, new_listeners), (next_peers, new_peers)) = match next.await {
             Ok(next) => next,
             Err(error) => {
@@ -126,6 +130,7 @@ impl Proxy {
     async fn next_listeners(
         &self,
         specs: Vec<ListenerSpec>,
+        ports: &Ipv4Ports,
     ) -> Result<(Vec<Replacement<Inbound>>, Vec<BoundListener>), ProxyError> {
         let mut next = Vec::new();
         let mut new = Vec::new();
@@ -141,7 +146,7 @@ impl Proxy {
                     let endpoint = Some(Arc::new(new_inbound(&self.context, spec).await?));
                     next.push(Replacement { index, endpoint });
                 }
-                None => new.push(bind_listener(&self.context, spec).await?),
+                None => new.push(bind_listener(&self.context, spec, ports).await?),
             }
         }
         Ok((next, new))
@@ -150,6 +155,7 @@ impl Proxy {
     async fn next_peers(
         &self,
         specs: Vec<PeerSpec>,
+        ports: &Ipv4Ports,
     ) -> Result<(Vec<Replacement<Outbound>>, Vec<BoundPeer>), ProxyError> {
         let mut next = Vec::new();
         let mut new = Vec::new();
@@ -165,8 +171,13 @@ impl Proxy {
                     let endpoint = Some(Arc::new(new_outbound(&self.context, spec).await?));
                     next.push(Replacement { index, endpoint });
                 }
-                None => new.push(bind_peer(&self.context, spec).await?),
+                None => new.push(bind_peer(&self.context, spec, ports).await?),
             }
+        }
+        // Last, because it takes effect at once.
+        if let Err(error) = set_socket_access(next.iter().filter_map(|next| next.endpoint.clone())) {
+            let _ = set_socket_access(currents(&self.peers));
+            return Err(error);
         }
         Ok((next, new))
     }
@@ -199,6 +210,15 @@ impl<E: Replaceable> Replaced<E> {
         let cut = self.earlier.adopt_policy(&self.next);
         if self.has_new_credentials { cut + self.earlier.recheck_connections() } else { cut }
     }
+}
+
+/// Sets the owner, group and mode of the Unix sockets of `peers`.
+fn set_socket_access(mut peers: impl Iterator<Item = Arc<Outbound>>) -> Result<(), ProxyError> {
+    peers.try_for_each(|peer| {
+        let spec = &peer.dialer.spec;
+        let outcome = spec.socket().map_or(Ok(()), |path| set_access(path, &spec.socket_access));
+        outcome.map_err(|why| ProxyError::Host { name: spec.name.clone(), why })
+    })
 }
 
 fn currents<E>(running: &[Running<E>]) -> impl Iterator<Item = Arc<E>> {

@@ -1,14 +1,15 @@
 //! Binds listeners and peers, and starts to accept.
 
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
+use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::sync::Arc;
 
 use certus_runtime::boxed;
 use certus_runtime::net::listen::sockets::Open;
-use certus_runtime::net::listen::{ConnectionLimit, TcpListeners};
+use certus_runtime::net::listen::{ConnectionLimit, TcpListeners, Wildcard};
 use certus_tls::Credentials;
 use futures_util::future::join_all;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
@@ -17,6 +18,7 @@ use crate::proxy::context::{Current, ProxyContext};
 use crate::proxy::credentials::credential_store::CredentialSpec;
 use crate::proxy::dialer::dial::Dialer;
 use crate::proxy::dialer::outbound::Outbound;
+use crate::proxy::dialer::unix_socket;
 use crate::proxy::error::ProxyError;
 use crate::proxy::listener::inbound::Inbound;
 use crate::proxy::listener::quic;
@@ -43,36 +45,81 @@ pub(crate) struct BoundListener {
 /// A peer, with its local port if it has one.
 pub(crate) struct BoundPeer {
     outbound: Outbound,
-    local: Option<(Vec<TcpListener>, SocketAddr)>,
+    local: LocalPort,
+}
+
+enum LocalPort {
+    Tcp(Vec<TcpListener>, SocketAddr),
+    Unix(UnixListener),
+    None,
+}
+
+/// The ports that a configuration binds at an IPv4 address, each with true for UDP.
+pub(crate) struct Ipv4Ports(BTreeSet<(bool, u16)>);
+
+impl Ipv4Ports {
+    pub(crate) fn of(listeners: &[ListenerSpec], peers: &[PeerSpec]) -> Ipv4Ports {
+        let listeners = listeners.iter().map(|spec| (spec.transport == Transport::Quic, &spec.address));
+        let all = listeners.chain(peers.iter().filter_map(|spec| Some((false, spec.listen.as_ref()?))));
+        let port = |address: &String| {
+            address.parse().ok().as_ref().map(SocketAddrV4::port).filter(|port| *port != 0)
+        };
+        Ipv4Ports(all.filter_map(|(is_udp, address)| Some((is_udp, port(address)?))).collect())
+    }
+
+    /// Lets `[::]:PORT` stand beside `0.0.0.0:PORT`, as in nginx.
+    fn wildcard(&self, is_udp: bool, address: &str) -> Wildcard {
+        let is_shared =
+            address.parse().is_ok_and(|address: SocketAddrV6| self.0.contains(&(is_udp, address.port())));
+        if is_shared { Wildcard::Ipv6Only } else { Wildcard::DualStack }
+    }
 }
 
 pub(crate) async fn bind_listener(
     context: &ProxyContext,
     spec: ListenerSpec,
+    ports: &Ipv4Ports,
 ) -> Result<BoundListener, ProxyError> {
+    let is_udp = spec.transport == Transport::Quic;
+    let wildcard = ports.wildcard(is_udp, &spec.address);
     let inbound = new_inbound(context, spec).await?;
-    let (sockets, address) = if inbound.spec.transport == Transport::Quic {
-        let (ports, address) = quic::bind(&inbound).await?;
+    let (sockets, address) = if is_udp {
+        let (ports, address) = quic::bind(&inbound, wildcard).await?;
         (Sockets::Quic(ports), address)
     } else {
-        let (tcp, address) = context.listen(&inbound.spec.name, &inbound.spec.address).await?;
+        let (tcp, address) = context.listen(&inbound.spec.name, &inbound.spec.address, wildcard).await?;
         (Sockets::Tcp(tcp), address)
     };
     Ok(BoundListener { inbound, sockets, address })
 }
 
-pub(crate) async fn bind_peer(context: &ProxyContext, spec: PeerSpec) -> Result<BoundPeer, ProxyError> {
+pub(crate) async fn bind_peer(
+    context: &ProxyContext,
+    spec: PeerSpec,
+    ports: &Ipv4Ports,
+) -> Result<BoundPeer, ProxyError> {
     let outbound = new_outbound(context, spec).await?;
-    let PeerSpec { name, listen, .. } = &outbound.dialer.spec;
-    let local = match listen {
-        Some(listen) => Some(context.listen(name, listen).await?),
-        None => None,
+    let spec = &outbound.dialer.spec;
+    let local = if let Some(path) = spec.socket() {
+        let bound = unix_socket::bind(path, &spec.socket_access, &context.inherited).await;
+        let listener = bound.map_err(|why| ProxyError::Host { name: spec.name.clone(), why })?;
+        tracing::info!(name = spec.name, address = spec.listen, "listening");
+        LocalPort::Unix(listener)
+    } else if let Some(listen) = &spec.listen {
+        let (tcp, address) = context.listen(&spec.name, listen, ports.wildcard(false, listen)).await?;
+        LocalPort::Tcp(tcp, address)
+    } else {
+        LocalPort::None
     };
     Ok(BoundPeer { outbound, local })
 }
 
 pub(crate) async fn new_inbound(context: &ProxyContext, spec: ListenerSpec) -> Result<Inbound, ProxyError> {
     validate::check_listener(&spec)?;
+    if let Some(source) = spec.forward_from {
+        validate::check_source_address(source, spec.forward.as_ref())
+            .map_err(|why| ProxyError::Host { name: spec.name.clone(), why })?;
+    }
     let credentials = credentials_for(context, &spec.name, &CredentialSpec::by_listener(&spec)).await?;
     if let Some(warning) =
         credentials.current().bundle().cluster().and_then(|own| spec.other_cluster_warning(own))
@@ -125,13 +172,14 @@ impl Proxy {
         let context = ProxyContext { h2_drivers: TaskTracker::new(), ..context };
         let shutdown = ShutdownSignal::new(idle_close::IDLE_TIME);
         let wanted_credentials = wanted_credentials(&listeners, &peers);
+        let ports = Ipv4Ports::of(&listeners, &peers);
         let mut bound_listeners = Vec::new();
         let mut bound_peers = Vec::new();
         for spec in listeners {
-            bound_listeners.push(bind_listener(&context, spec).await?);
+            bound_listeners.push(bind_listener(&context, spec, &ports).await?);
         }
         for spec in peers {
-            bound_peers.push(bind_peer(&context, spec).await?);
+            bound_peers.push(bind_peer(&context, spec, &ports).await?);
         }
         let mut proxy = Proxy { context, listeners: Vec::new(), peers: Vec::new(), shutdown };
         bound_listeners.into_iter().for_each(|bound| proxy.serve_listener(bound));
@@ -159,10 +207,16 @@ impl Proxy {
         let current = Current::new(outbound);
         let shutdown = self.shutdown.child();
         let connections = LiveConnections::new(&shutdown);
-        let bound = local.as_ref().map(|(_, address)| *address);
+        let bound = if let LocalPort::Tcp(_, address) = local { Some(address) } else { None };
         let (open, serving) = match local {
-            Some((tcp, _)) => self.accept_tcp(tcp, &current, &shutdown, &connections),
-            None => {
+            LocalPort::Tcp(tcp, _) => self.accept_tcp(tcp, &current, &shutdown, &connections),
+            LocalPort::Unix(unix) => {
+                let unix = Arc::new(unix);
+                let open = Open::Unix(Arc::downgrade(&unix));
+                let accepting = self.accept_loop(&current, &shutdown, &connections).run_unix(unix);
+                (open, self.spawn_accepting(accepting, &shutdown))
+            }
+            LocalPort::None => {
                 let linked = current.get().keep_linked(shutdown.clone());
                 (Open::None, self.shutdown.tasks.spawn(linked))
             }
@@ -200,13 +254,21 @@ impl Proxy {
     ) -> (Open, JoinHandle<()>) {
         let tcp = Arc::new(TcpListeners::new(tcp));
         let open = Open::Tcp(Arc::downgrade(&tcp));
-        let accepting = AcceptLoop {
+        (open, self.spawn_accepting(self.accept_loop(current, shutdown, connections).run(tcp), shutdown))
+    }
+
+    fn accept_loop<E>(
+        &self,
+        current: &Current<E>,
+        shutdown: &ShutdownSignal,
+        connections: &LiveConnections,
+    ) -> AcceptLoop<E> {
+        AcceptLoop {
             current: current.clone(),
             metrics: self.context.metrics.clone(),
             shutdown: shutdown.clone(),
             connections: connections.clone(),
-        };
-        (open, self.spawn_accepting(accepting.run(tcp), shutdown))
+        }
     }
 
     /// Runs an accept loop once the proxy is no longer held.

@@ -1,9 +1,14 @@
-//! Refuses options that a transport does not support.
+//! Refuses options that a transport or this machine does not support.
 //!
 //! Silently ignoring such an option would mislead the operator, so it is an error.
 
+use std::io;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+
+use certus_pki::{Diagnostic, error_code};
+
 use crate::proxy::error::ProxyError;
-use crate::spec::{ListenerSpec, Mtls, PeerSpec, Transport};
+use crate::spec::{Backend, ListenerSpec, Mtls, PeerSpec, Transport};
 
 const NO_PLAINTEXT: &str = "`plaintext`: QUIC always uses TLS (RFC 9001)";
 const NO_PERMISSIVE: &str = "`Mtls::Permissive`: QUIC always uses TLS (RFC 9001)";
@@ -23,6 +28,30 @@ pub(crate) fn check_listener(spec: &ListenerSpec) -> Result<(), ProxyError> {
         (spec.acme.is_some(), NO_ACME),
     ];
     check(&spec.name, spec.transport, &unsupported)
+}
+
+/// Checks that connections can be opened from `source` to `service`. Sends nothing.
+///
+/// # Errors
+/// This machine does not have the address, or it is on loopback and the service is not on this machine.
+pub fn check_source_address(source: IpAddr, service: Option<&Backend>) -> Result<(), Diagnostic> {
+    let refuse = |what: String, error: io::Error| {
+        Diagnostic::new(error_code::LISTEN, format!("`forward_from`: {source} {what}"))
+            .fact("the system says", error)
+            .hint("`ip address` lists the addresses; on Linux, those from 127.0.0.2 on work for a service on loopback")
+    };
+    let socket = UdpSocket::bind((source, 0))
+        .map_err(|error| refuse("is not an address of this machine".to_owned(), error))?;
+    let Some(service) = service.and_then(|service| service.to_string().parse::<SocketAddr>().ok()) else {
+        return Ok(());
+    };
+    match socket.connect(service) {
+        // A missing route may come later.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            Err(refuse(format!("cannot reach {service}"), error))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks the options of a peer.

@@ -1,16 +1,16 @@
 //! Checks the directory of a workload's socket. Its permissions alone decide who gets the workload's key.
 
-use std::fs::{self, Metadata};
+use std::fs;
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
+use certus_os::files::directory::find_replaceable;
 use certus_pki::{Diagnostic, error_code};
 
 const ROOT: u32 = 0;
 const OTHERS_ANY: u32 = 0o007;
 const GROUP_OR_OTHERS_WRITE: u32 = 0o022;
-const STICKY: u32 = 0o1000;
 
 /// Checks that only the directory's owner and group can reach `socket`, and that only `user` and root can replace it.
 /// Without `user`, the directory's owner is taken for the worker's user.
@@ -52,30 +52,16 @@ fn check_directory(dir: &Path, user: Option<u32>) -> Result<(), Diagnostic> {
         return Err(refuse(what).compared("mode 0750 or 0700", format!("{:04o}", own.mode() & 0o7777)));
     }
     let user = user.unwrap_or(own.uid());
-    let is_foreign = |file: &Metadata| ![ROOT, user].contains(&file.uid());
-    if is_foreign(&own) {
+    if ![ROOT, user].contains(&own.uid()) {
         return Err(refuse("change").compared(format!("owner {user}, the worker's user"), own.uid()));
     }
-    // A symbolic link makes two ways to the directory, and each could be replaced.
-    let resolved = dir.canonicalize().map_err(|error| cannot_inspect(dir, &error))?;
-    for above in dir.ancestors().chain(resolved.ancestors()) {
-        let file = fs::symlink_metadata(above).map_err(|error| cannot_inspect(above, &error))?;
-        let is_shared =
-            file.is_dir() && file.mode() & GROUP_OR_OTHERS_WRITE != 0 && file.mode() & STICKY == 0;
-        if is_shared || is_foreign(&file) {
-            let because = format!(
-                "{} has the owner {} and the mode {:04o}",
-                above.display(),
-                file.uid(),
-                file.mode() & 0o7777
-            );
-            let hint = tmpfiles_hint(Path::new("/run/certus/NAME"));
-            return Err(refuse("replace")
-                .fact("because", because)
-                .hint(format!("use a place that only root and the worker's user can change; {hint}")));
-        }
-    }
-    Ok(())
+    let Some(because) = find_replaceable(dir, user).map_err(|error| cannot_inspect(dir, &error))? else {
+        return Ok(());
+    };
+    let hint = tmpfiles_hint(Path::new("/run/certus/NAME"));
+    Err(refuse("replace")
+        .fact("because", because)
+        .hint(format!("use a place that only root and the worker's user can change; {hint}")))
 }
 
 fn cannot_inspect(path: &Path, error: &io::Error) -> Diagnostic {

@@ -1,6 +1,7 @@
 //! Fixtures: a CA, a manager, pairs of nodes, and bounded waits.
 
 pub(crate) mod authority;
+pub(crate) mod long_link;
 pub(crate) mod manager;
 pub(crate) mod world;
 

@@ -287,3 +287,23 @@ fn read_bounded(file: &File, bytes_max: u64) -> io::Result<Zeroizing<Vec<u8>>> {
 fn is_trusted(owner: u32) -> bool {
     owner == 0 || owner == user_id()
 }
+
+/// Returns why others than root and `user` could replace what is in `dir`; `None` if they cannot.
+///
+/// # Errors
+/// A directory on the way cannot be inspected.
+pub fn find_replaceable(dir: &Path, user: u32) -> io::Result<Option<String>> {
+    const GROUP_OR_OTHERS_WRITE: u32 = 0o022;
+    const STICKY: u32 = 0o1000;
+    // A symbolic link makes two ways to the directory, and each could be replaced.
+    for above in dir.ancestors().chain(dir.canonicalize()?.ancestors()) {
+        let file = std::fs::symlink_metadata(above)?;
+        let (owner, mode) = (file.uid(), file.mode() & 0o7777);
+        if ![0, user].contains(&owner)
+            || file.is_dir() && mode & GROUP_OR_OTHERS_WRITE != 0 && mode & STICKY == 0
+        {
+            return Ok(Some(format!("{} has the owner {owner} and the mode {mode:04o}", above.display())));
+        }
+    }
+    Ok(None)
+}

@@ -229,6 +229,12 @@ pub fn limit_unsent(tcp: impl AsFd, bytes: u32) -> io::Result<()> {
     socket2::SockRef::from(&tcp).set_tcp_notsent_lowat(bytes)
 }
 
+/// Lets `connect` choose the source port, not `bind` (`IP_BIND_ADDRESS_NO_PORT`). Otherwise each closed connection keeps its
+/// port for a minute, and about 470 connections a second use up all of them.
+pub fn choose_port_at_connect(tcp: impl AsFd) -> io::Result<()> {
+    Ok(nix::sys::socket::setsockopt(&tcp, nix::sys::socket::sockopt::IpBindAddressNoPort, &true)?)
+}
+
 /// Returns the key of a socket in [`retransmissions`]: its inode.
 pub fn socket_id(tcp: impl AsFd) -> Option<u64> {
     Some(rustix::fs::fstat(tcp).ok()?.st_ino)

@@ -142,6 +142,11 @@ pub fn limit_unsent(_tcp: impl AsFd, _bytes: u32) -> io::Result<()> {
     Ok(())
 }
 
+/// Does nothing: `bind` chooses the source port.
+pub fn choose_port_at_connect(_tcp: impl AsFd) -> io::Result<()> {
+    Ok(())
+}
+
 /// Returns `None`, because [`retransmissions`] knows no socket.
 pub fn socket_id(_tcp: impl AsFd) -> Option<u64> {
     None

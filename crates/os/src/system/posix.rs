@@ -28,6 +28,17 @@ pub fn user_id() -> u32 {
     rustix::process::geteuid().as_raw()
 }
 
+/// Returns whether this process has the group.
+pub fn is_in_group(group: u32) -> bool {
+    group == group_id()
+        || rustix::process::getgroups().is_ok_and(|groups| groups.iter().any(|own| own.as_raw() == group))
+}
+
+/// Returns the effective group id of this process.
+pub fn group_id() -> u32 {
+    rustix::process::getegid().as_raw()
+}
+
 /// Returns the name of the real user's account, or `uid` with its number if it has none.
 pub fn user_name() -> String {
     let uid = rustix::process::getuid().as_raw();
@@ -191,6 +202,15 @@ pub fn is_stream_socket(socket: impl AsFd) -> io::Result<bool> {
 /// Lets an IPv6 socket accept IPv4 too (`IPV6_V6ONLY`).
 pub fn set_dual_stack(socket: impl AsFd) -> io::Result<()> {
     Ok(sockopt::set_ipv6_v6only(socket, false)?)
+}
+
+/// Returns an IPv6 socket that leaves IPv4 at the same port to another one (`IPV6_V6ONLY`).
+pub fn ipv6_only_socket(is_stream: bool) -> io::Result<socket2::Socket> {
+    let kind = if is_stream { socket2::Type::STREAM } else { socket2::Type::DGRAM };
+    let socket = socket2::Socket::new(socket2::Domain::IPV6, kind, None)?;
+    socket.set_only_v6(true)?;
+    socket.set_nonblocking(true)?;
+    Ok(socket)
 }
 
 /// Enables TCP keepalive: the first probe after `idle`, and `count` probes at this `interval`.

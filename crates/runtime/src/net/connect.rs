@@ -7,17 +7,21 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use certus_pki::backoff::Backoff;
 use certus_pki::{Diagnostic, error_code};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::net::{TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::resolve::{Unresolved, interleave_families, is_unresolved, resolve_hint, with_addresses};
+use crate::clock::jitter;
 
 /// How long an attempt runs before the next one begins beside it (RFC 8305 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// A call has 10 s, enough for three addresses that do not answer.
 pub const TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long an attempt on loopback may take. Less than the kernel's first retransmission.
+const FULL_BACKLOG: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(640));
 /// The maximum number of addresses that an error names.
 const NAMED_MAX: usize = 4;
 
@@ -27,15 +31,23 @@ const NAMED_MAX: usize = 4;
 /// The name has no address, or no connection succeeded within `limit` after the lookup. The error names each address with
 /// the reason.
 pub async fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
-    connect_from(None, address, limit).await
+    with_addresses(address, |addresses| connect_first(addresses, limit, TcpStream::connect)).await?
 }
 
-/// Connects like [`connect`], from the local address `source` if there is one.
+/// Connects like [`connect`] to the service behind a listener, from the local address `source` if there is one.
 ///
 /// # Errors
 /// As for [`connect`].
-pub async fn connect_from(source: Option<IpAddr>, address: &str, limit: Duration) -> io::Result<TcpStream> {
-    with_addresses(address, |addresses| connect_first(source, addresses, limit)).await?
+pub async fn connect_service(
+    source: Option<IpAddr>,
+    address: &str,
+    limit: Duration,
+) -> io::Result<TcpStream> {
+    let in_family = |mut addresses: Vec<SocketAddr>| {
+        addresses.retain(|address| source.is_none_or(|source| source.is_ipv4() == address.is_ipv4()));
+        connect_first(addresses, limit, move |address| open_service(source, address))
+    };
+    with_addresses(address, in_family).await?
 }
 
 /// Connects to `address`, `HOST:PORT`, by the address of the name that answers first. Asks the resolver once.
@@ -45,23 +57,21 @@ pub async fn connect_from(source: Option<IpAddr>, address: &str, limit: Duration
 // The library exports this one: its future is `Send` also for an address that is not `Sync`.
 pub async fn connect_once(address: impl ToSocketAddrs, limit: Duration) -> io::Result<TcpStream> {
     let addresses = interleave_families(lookup(address).await?);
-    connect_first(None, addresses, limit).await
+    connect_first(addresses, limit, TcpStream::connect).await
 }
 
-async fn connect_first(
-    source: Option<IpAddr>,
-    mut addresses: Vec<SocketAddr>,
+async fn connect_first<F: Future<Output = io::Result<TcpStream>>>(
+    addresses: Vec<SocketAddr>,
     limit: Duration,
+    open: impl Fn(SocketAddr) -> F + Copy,
 ) -> io::Result<TcpStream> {
-    addresses.retain(|address| source.is_none_or(|source| source.is_ipv4() == address.is_ipv4()));
     if addresses.is_empty() {
-        let family = source.map(|source| format!(" in the family of {source}")).unwrap_or_default();
-        return Err(io::Error::new(io::ErrorKind::NotFound, format!("the name has no address{family}")));
+        return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address of the right family"));
     }
     let deadline = Instant::now() + limit;
     let mut failed = Vec::new();
     let attempt = |address: SocketAddr| async move {
-        match timeout_at(deadline, open(source, address)).await {
+        match timeout_at(deadline, open(address)).await {
             Ok(Ok(tcp)) => Ok(tcp),
             Ok(Err(error)) => Err((address, error)),
             Err(_) => Err((address, timed_out("no answer", limit))),
@@ -71,9 +81,27 @@ async fn connect_first(
     connected.ok_or_else(|| combine_errors(failed))
 }
 
-async fn open(source: Option<IpAddr>, address: SocketAddr) -> io::Result<TcpStream> {
+/// On loopback, only a full backlog delays a connection, so an attempt is soon replaced by a new one. The kernel would repeat
+/// the SYNs of a burst all at once after a second. That overflows the backlog again, and leaves connections half open.
+async fn open_service(source: Option<IpAddr>, address: SocketAddr) -> io::Result<TcpStream> {
+    if !address.ip().is_loopback() {
+        return open_from(source, address).await;
+    }
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        if let Ok(outcome) =
+            timeout(FULL_BACKLOG.jittered(attempts, jitter()), open_from(source, address)).await
+        {
+            return outcome;
+        }
+    }
+}
+
+async fn open_from(source: Option<IpAddr>, address: SocketAddr) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     if let Some(source) = source {
+        let _ = certus_os::system::choose_port_at_connect(&socket);
         socket.bind((source, 0).into())?;
     }
     socket.connect(address).await

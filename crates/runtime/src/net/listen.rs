@@ -12,11 +12,12 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
+use certus_os::system::ipv6_only_socket;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs};
 
 use crate::net::connect::lookup;
 use crate::net::listen::sockets::Inherited;
-use crate::net::resolve::{ADDRESSES_MAX, is_unresolved, resolve_hint};
+use crate::net::resolve::{ADDRESSES_MAX, Unresolved, is_unresolved, resolve_hint};
 
 pub use accept::{Acceptor, accept_connections};
 pub use connection_limit::{ConnectionLimit, ConnectionSlot, UnauthenticatedLimits};
@@ -24,7 +25,7 @@ pub use handshake_limit::HandshakeLimit;
 
 /// The length of the backlog. After a restart thousands of nodes connect at once, and one that finds the
 /// backlog full retries only after a second. The system's limit (`net.core.somaxconn`) may be lower.
-const BACKLOG: u32 = 4_096;
+pub const BACKLOG: u32 = 4_096;
 /// The number of running QUIC handshakes above which clients must pass address validation (RFC 9000 8.1.2).
 pub const UNVALIDATED_QUIC_MAX: usize = 64;
 /// A closed QUIC connection keeps its 30 KiB for three more seconds, for packets that are still on their way
@@ -40,7 +41,7 @@ const PORTS_TRIED: usize = 16;
 pub async fn listen(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     let mut last = no_address();
     for address in lookup(address).await? {
-        match listen_at(bindable(address)) {
+        match listen_at(bindable(address), Wildcard::DualStack) {
             Ok(listener) => return Ok(listener),
             Err(error) => last = error,
         }
@@ -58,8 +59,21 @@ pub fn bindable(address: SocketAddr) -> SocketAddr {
     address
 }
 
-fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+/// The meaning of `[::]`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Wildcard {
+    /// IPv6 and IPv4.
+    DualStack,
+    /// IPv6 alone, because another socket has IPv4 at the same port.
+    Ipv6Only,
+}
+
+fn listen_at(address: SocketAddr, wildcard: Wildcard) -> io::Result<TcpListener> {
+    let socket = match (address, wildcard) {
+        (SocketAddr::V4(_), _) => TcpSocket::new_v4()?,
+        (SocketAddr::V6(_), Wildcard::DualStack) => TcpSocket::new_v6()?,
+        (SocketAddr::V6(_), Wildcard::Ipv6Only) => TcpSocket::from_std_stream(ipv6_only_socket(true)?.into()),
+    };
     // Closed connections of an earlier process must not block the port.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
@@ -75,7 +89,7 @@ pub trait Socket: Sized {
     /// Returns the socket that the previous process opened for this address.
     fn inherited(inherited: &Inherited, address: SocketAddr) -> Option<Self>;
     /// Opens a new socket.
-    fn open(address: SocketAddr) -> io::Result<Self>;
+    fn open(address: SocketAddr, wildcard: Wildcard) -> io::Result<Self>;
     /// Returns the bound address.
     fn bound(&self) -> io::Result<SocketAddr>;
 }
@@ -85,8 +99,8 @@ impl Socket for TcpListener {
         inherited.tcp(address)
     }
 
-    fn open(address: SocketAddr) -> io::Result<TcpListener> {
-        listen_at(address)
+    fn open(address: SocketAddr, wildcard: Wildcard) -> io::Result<TcpListener> {
+        listen_at(address, wildcard)
     }
 
     fn bound(&self) -> io::Result<SocketAddr> {
@@ -99,7 +113,11 @@ impl Socket for UdpSocket {
         inherited.udp(address)
     }
 
-    fn open(address: SocketAddr) -> io::Result<UdpSocket> {
+    fn open(address: SocketAddr, wildcard: Wildcard) -> io::Result<UdpSocket> {
+        if address.is_ipv6() && wildcard == Wildcard::Ipv6Only {
+            let socket = ipv6_only_socket(false)?;
+            return socket.bind(&address.into()).map(|()| socket.into());
+        }
         let socket = UdpSocket::bind(address)?;
         socket.set_nonblocking(true)?;
         Ok(socket)
@@ -120,6 +138,19 @@ pub async fn open_all<S: Socket>(
     address: impl ToSocketAddrs,
     inherited: &Inherited,
 ) -> io::Result<Vec<S>> {
+    open_all_as(Wildcard::DualStack, name, address, inherited).await
+}
+
+/// Opens sockets like [`open_all`], with this meaning of `[::]`.
+///
+/// # Errors
+/// As for [`open_all`].
+pub async fn open_all_as<S: Socket>(
+    wildcard: Wildcard,
+    name: &str,
+    address: impl ToSocketAddrs,
+    inherited: &Inherited,
+) -> io::Result<Vec<S>> {
     let mut addresses: Vec<SocketAddr> = Vec::new();
     for address in lookup(address).await?.take(ADDRESSES_MAX).map(bindable) {
         if !addresses.contains(&address) {
@@ -129,7 +160,7 @@ pub async fn open_all<S: Socket>(
     let is_any_port = addresses.iter().all(|address| address.port() == 0);
     let mut tried = 0;
     loop {
-        let (opened, mut failed) = open_each(&addresses, inherited);
+        let (opened, mut failed) = open_each(&addresses, wildcard, inherited);
         tried += 1;
         let is_in_use = failed.iter().any(|(_, error)| error.kind() == io::ErrorKind::AddrInUse);
         if is_any_port && is_in_use && tried < PORTS_TRIED {
@@ -152,6 +183,7 @@ pub async fn open_all<S: Socket>(
 /// Opens a socket for each address. Port 0 becomes the port of the first socket.
 fn open_each<S: Socket>(
     addresses: &[SocketAddr],
+    wildcard: Wildcard,
     inherited: &Inherited,
 ) -> (Vec<S>, Vec<(SocketAddr, io::Error)>) {
     let mut opened = Vec::new();
@@ -161,7 +193,7 @@ fn open_each<S: Socket>(
         if address.port() == 0 {
             address.set_port(port);
         }
-        match S::inherited(inherited, address).map_or_else(|| S::open(address), Ok) {
+        match S::inherited(inherited, address).map_or_else(|| S::open(address, wildcard), Ok) {
             Ok(socket) => {
                 port = socket.bound().map_or(port, |bound| bound.port());
                 opened.push(socket);
@@ -176,6 +208,18 @@ fn open_each<S: Socket>(
 /// IPv6 have `::1` in `/etc/hosts`.
 fn is_of_other_machine(error: &io::Error) -> bool {
     certus_os::system::is_address_unavailable(error)
+}
+
+/// Checks that this machine has the host of `address`, `HOST:PORT`. Does not use the port. Blocks.
+///
+/// # Errors
+/// The name does not resolve, or none of its addresses can be bound.
+pub fn check_own_address(address: &str) -> io::Result<()> {
+    let found = std::net::ToSocketAddrs::to_socket_addrs(address);
+    let mut addresses: Vec<_> =
+        found.map_err(|error| io::Error::other(Unresolved(error.to_string())))?.map(bindable).collect();
+    addresses.iter_mut().for_each(|address| address.set_port(0));
+    UdpSocket::bind(&*addresses).map(drop)
 }
 
 /// Returns the bound addresses, for the log.

@@ -360,7 +360,8 @@ fn config_check_reads_the_lists_and_names_keys_without_effect() {
         world.write("a.yaml", text);
         world.run(&["config", "check", "a.yaml"])
     };
-    let listener = |own: &str| format!("listeners: [{{transport: tcp, address: 'a:1', tls: {{{own}}}}}]");
+    let listener =
+        |own: &str| format!("listeners: [{{transport: tcp, address: '127.0.0.1:1', tls: {{{own}}}}}]");
     assert_eq!(check(&(tls("srv", ", crl: all.crl") + &listener(""))).ok().stderr, "");
     assert!(certus(&world, "config info a.yaml").contains("crl_outdated: refuse"));
     check(&(tls("srv", ", crl: missing.crl") + &listener(""))).failed(3, "CT-3101").says("tls.crl");

@@ -52,7 +52,7 @@ fn a_port_that_forwards_to_itself_is_refused() {
     }
     for text in [listener("quic", "0.0.0.0:9", "127.0.0.1:9"), listener("tcp", "10.0.0.1:9", "127.0.0.1:9")] {
         world.write("c.yaml", &text);
-        world.run(&["config", "check", "c.yaml"]).ok();
+        world.run(&["config", "check", "c.yaml", "--no-files"]).ok();
     }
     let peer = "peers: [{id: 'spiffe://prod/worker/db', transport: tcp, address: 'localhost:9', listen: '127.0.0.1:9'}]";
     assert!(refused(&world, peer).contains("the address that the peer connects to"));

@@ -22,7 +22,7 @@ use terminal::Terminal;
 const SETTLES_WITHIN: Duration = Duration::from_secs(3);
 
 /// Commands that change nothing. They are repeated until they print what the page shows.
-const READS: &str = r"^(sudo (-u \S+ )?)?([A-Z_]+=\S+ )*(curl|psql|openssl (verify|x509|s_client|crl|ocsp)|cat|ls|grep|tail|head|dig|certus (\S+ )*(status|list|info|doctor|explain|audit|connections|failures|check|verify|accounts|shadow|test|--dry-run))(\s|$)";
+const READS: &str = r"^(sudo (-u \S+ )?)?(env )?([A-Z_]+=\S+ )*(curl|psql|openssl (verify|x509|s_client|crl|ocsp)|cat|ls|grep|tail|head|dig|certus (\S+ )*(status|list|info|doctor|explain|audit|connections|failures|check|verify|accounts|shadow|test|--dry-run))(\s|$)";
 
 /// A user who types the commands of one page.
 struct Reader {

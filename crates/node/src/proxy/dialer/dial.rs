@@ -8,7 +8,7 @@ use certus_pki::{AcceptPolicy, Allow, Lifetime, San, UnixTime, defaults, error_c
 use certus_runtime::clock::duration;
 use certus_runtime::metrics::Side;
 use certus_runtime::net::connect::{connect_tcp, unreachable};
-use certus_tls::{Admission, Client, ClientOptions, Credentials, danger};
+use certus_tls::{Admission, Client, ClientOptions, Credentials, HandshakeError, danger};
 use certus_transport::e2e::{self, Prologue};
 use certus_transport::h2::Ask;
 use certus_transport::{http_proxy, postgres, ws};
@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::proxy::bearer::TokenFile;
 use crate::proxy::context::{ALPN, ALPN_E2E, ProxyContext, root_cause};
+use crate::proxy::dial_queue::{DialError, DialQueue};
 use crate::proxy::dialer::h2::H2Connection;
 use crate::proxy::dialer::pool::Pool;
 use crate::proxy::dialer::quic::{DialedQuic, Endpoints};
@@ -37,6 +38,7 @@ pub(crate) struct Dialer {
     h2: Pool<H2Connection>,
     quic: Pool<DialedQuic>,
     endpoints: Endpoints,
+    queue: DialQueue,
     transport_probe: TransportProbe,
     /// The token that is shown to the peer.
     token: Option<Arc<TokenFile>>,
@@ -77,7 +79,20 @@ impl Dialer {
         let transport_probe = TransportProbe::default();
         let since = context.wallet.own().now();
         let last_party = Mutex::new(party_of(&spec, None));
-        Dialer { spec, context, client, h2, quic, endpoints, transport_probe, token, since, last_party }
+        let queue = DialQueue::new(spec.handshakes_max);
+        Dialer {
+            spec,
+            context,
+            client,
+            h2,
+            quic,
+            endpoints,
+            queue,
+            transport_probe,
+            token,
+            since,
+            last_party,
+        }
     }
 
     /// Returns the party under which reports count the connection of `admission`, or else the last attempt.
@@ -107,10 +122,11 @@ impl Dialer {
         options.alpn = match spec.transport {
             Transport::Tcp if uses_e2e(spec) => vec![ALPN_E2E.to_vec()],
             // Other servers may refuse an unknown protocol.
-            Transport::Tcp => Vec::new(),
+            Transport::Tcp => spec.alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect(),
             Transport::Postgres => vec![postgres::ALPN.to_vec()],
             Transport::Quic => vec![ALPN.to_vec()],
-            Transport::H2 => vec![b"h2".to_vec()],
+            // A `tcp` listener selects the second one, and is not mistaken for a server of HTTP/2.
+            Transport::H2 => vec![b"h2".to_vec(), ALPN.to_vec()],
             Transport::Ws => vec![b"http/1.1".to_vec()],
         };
         if spec.tls.strict {
@@ -145,18 +161,7 @@ impl Dialer {
                 let exporter = self.exporter(&outer);
                 (TransportStream::Tcp(outer), exporter, admission)
             }
-            Transport::Ws => {
-                let (outer, admission) = Box::pin(self.connect()).await?;
-                let exporter = self.exporter(&outer);
-                let mut request = ws::Ask::new(self.host());
-                request.path.clone_from(&self.spec.path);
-                request.e2e = uses_e2e(&self.spec);
-                let token = self.token.as_ref().map(|token| token.current()).transpose()?;
-                let outer = outer.without_cut_errors();
-                let socket = Box::pin(ws::connect_with_token(outer, &request, token.as_ref())).await;
-                let socket = socket.map_err(|error| self.count_refusal(root_cause(&error)))?;
-                (TransportStream::Ws(Box::new(socket)), exporter, admission)
-            }
+            Transport::Ws => Box::pin(self.queue.run(|| self.open_websocket())).await?,
             Transport::H2 => {
                 let opened = self.h2.open(early_data, || self.connect_h2()).await;
                 let (connection, stream, counted) = opened.map_err(|why| self.count_refusal(why))?;
@@ -191,6 +196,22 @@ impl Dialer {
         }
     }
 
+    /// Opens a WebSocket. Its request has none of the client's data, so it can be repeated with the handshake.
+    async fn open_websocket(&self) -> Result<(TransportStream, Option<[u8; 32]>, Admission), DialError> {
+        let (outer, admission) = self.attempt().await?;
+        let exporter = self.exporter(&outer);
+        let mut request = ws::Ask::new(self.host());
+        request.path.clone_from(&self.spec.path);
+        request.e2e = uses_e2e(&self.spec);
+        let token = self.token.as_ref().map(|token| token.current()).transpose()?;
+        let socket = ws::connect_with_token(outer.without_cut_errors(), &request, token.as_ref()).await;
+        let socket = socket.map_err(|error| match self.count_refusal(root_cause(&error)) {
+            why if why.code == error_code::TRANSPORT_CLOSED => DialError::Busy(why),
+            why => DialError::Final(why),
+        })?;
+        Ok((TransportStream::Ws(Box::new(socket)), exporter, admission))
+    }
+
     async fn connect_quic(&self) -> Result<DialedQuic, Diagnostic> {
         let e2e = uses_e2e(&self.spec);
         let metrics = &self.context.metrics;
@@ -209,7 +230,7 @@ impl Dialer {
             // RFC 9113 3.2. Another server could pass the data on to some service.
             let why = Diagnostic::new(error_code::TRANSPORT_DIFFERS, "the peer does not use HTTP/2");
             return Err(why
-                .compared("the ALPN protocol h2", "none")
+                .compared("the ALPN protocol h2", String::from_utf8_lossy(outer.alpn().unwrap_or(b"none")))
                 .hint("give the peer and the listener the same `transport`"));
         }
         let exporter = self.exporter(&outer);
@@ -266,20 +287,22 @@ impl Dialer {
 
     /// Connects to the peer's listener, with TLS unless a proxy on the way ends it.
     async fn connect(&self) -> Result<(SocketStream, Admission), Diagnostic> {
+        self.queue.run(|| self.attempt()).await
+    }
+
+    async fn attempt(&self) -> Result<(SocketStream, Admission), DialError> {
         let connected = self.dial().await;
-        self.note_party(connected.as_ref().map(|(_, admission)| admission));
+        self.note_party(connected.as_ref().map(|(_, admission)| admission).map_err(DialError::why));
         connected
     }
 
-    async fn dial(&self) -> Result<(SocketStream, Admission), Diagnostic> {
+    async fn dial(&self) -> Result<(SocketStream, Admission), DialError> {
         let address = &self.spec.address;
         let mut tcp = match &self.spec.http_proxy {
-            None => connect_tcp(address).await.map_err(|error| unreachable("the peer", address, &error))?,
+            None => connect_to("the peer", address).await?,
             Some(url) => {
                 let proxy = http_proxy::Proxy::parse(url).map_err(|error| error.explain())?;
-                let connected = connect_tcp(&proxy.address).await;
-                let mut tcp =
-                    connected.map_err(|error| unreachable("the HTTP proxy", &proxy.address, &error))?;
+                let mut tcp = connect_to("the HTTP proxy", &proxy.address).await?;
                 let through =
                     http_proxy::connect_through(&mut tcp, address, proxy.credentials.as_ref()).await;
                 through.map_err(|error| error.explain())?;
@@ -302,10 +325,12 @@ impl Dialer {
         self.context.metrics.time_handshake(Side::Client, began, &outcome);
         self.context.metrics.handshake(Side::Client, outcome.as_ref().map(drop));
         let tls = outcome.map_err(|error| match (&error, self.spec.tls.versions) {
-            (certus_tls::HandshakeError::Tls { .. }, certus_tls::Versions::Tls13) => error.explain().hint(
+            (HandshakeError::Io { .. }, _) => DialError::Busy(error.explain()),
+            (HandshakeError::Timeout, _) => DialError::Silent(error.explain()),
+            (HandshakeError::Tls { .. }, certus_tls::Versions::Tls13) => DialError::Final(error.explain().hint(
                 "check the address and the port; if the server lacks TLS 1.3, set `versions: 1.2+` in the peer's `tls`",
-            ),
-            _ => error.explain(),
+            )),
+            _ => DialError::Final(error.explain()),
         })?;
         let admission = tls.admission().clone();
         self.context.report_expired(self.details(), &admission);
@@ -334,6 +359,13 @@ impl Dialer {
     fn host(&self) -> String {
         self.spec.server_name.as_ref().map_or_else(|| self.spec.address.clone(), ToString::to_string)
     }
+}
+
+/// Opens a TCP connection to `address`. An error calls the server `what`.
+async fn connect_to(what: &str, address: &str) -> Result<TcpStream, DialError> {
+    connect_tcp(address)
+        .await
+        .map_err(|error| DialError::of_connect(&error, unreachable(what, address, &error)))
 }
 
 /// Asks a PostgreSQL server for TLS. There is no fallback to plaintext.

@@ -61,6 +61,7 @@ impl H2Connection {
 
 impl SharedConnection for H2Connection {
     type Stream = H2Stream;
+    type Reservation = ();
 
     fn is_usable(&self) -> bool {
         self.admission.is_usable()
@@ -70,11 +71,11 @@ impl SharedConnection for H2Connection {
         &self.usage
     }
 
-    fn streams_max(&self) -> usize {
-        self.client.streams_max()
+    fn reserve(&self) -> Option<()> {
+        (self.usage.streams.count() < self.client.streams_max()).then_some(())
     }
 
-    async fn open(&self, _wait: bool, early_data: Bytes) -> Opened<H2Stream> {
+    async fn open(&self, _: Option<()>, early_data: Bytes) -> Opened<H2Stream> {
         let token = match self.token.as_ref().map(|token| token.current()).transpose() {
             Ok(token) => token,
             Err(why) => return Opened::Refused(why),

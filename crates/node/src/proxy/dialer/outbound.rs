@@ -1,5 +1,6 @@
 //! A peer: a local port whose clients are proxied to another node's listener, or a link to that node.
 
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,11 +14,10 @@ use certus_runtime::metrics::Side;
 use certus_runtime::net::listen::ConnectionSlot;
 use certus_tls::Admission;
 use certus_transport::postgres;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use crate::listener_options::CONNECTIONS_MAX;
 use crate::proxy::accept::ConnectionHandler;
 use crate::proxy::dialer::dial::{Dialer, party_of};
 use crate::proxy::dialer::transport_probe::can_explain;
@@ -207,7 +207,7 @@ impl Outbound {
 /// Passes the first message of a PostgreSQL client to the server, and its answer back.
 async fn start_postgres_session(
     tunnel: &mut TransportStream,
-    plain: &mut TcpStream,
+    plain: &mut (impl AsyncWrite + Unpin),
     startup: &[u8],
 ) -> Result<(), Diagnostic> {
     let answer = timeout(STARTUP_TIMEOUT, postgres::start_session(tunnel, startup)).await;
@@ -231,28 +231,49 @@ impl ConnectionHandler for Outbound {
     }
 
     fn connections_max(&self) -> usize {
-        CONNECTIONS_MAX
+        self.dialer.spec.connections_max
     }
 
     fn rejected(&self, _from: SocketAddr, why: Diagnostic) {
-        self.failed(why);
+        self.too_many_clients(why);
     }
 
-    async fn proxy(
+    fn proxy(
         self: Arc<Self>,
-        mut plain: TcpStream,
+        plain: TcpStream,
         from: SocketAddr,
         slot: ConnectionSlot,
+        shutdown: ShutdownSignal,
+    ) -> impl Future<Output = ()> + Send {
+        // Clients of a local port need no authentication.
+        slot.authenticated();
+        self.serve(plain, from, slot, shutdown)
+    }
+}
+
+impl Outbound {
+    /// Records that a client was closed because of the limit.
+    pub(crate) fn too_many_clients(&self, why: Diagnostic) {
+        self.failed(why.hint("raise `limits.connections` in this peer's own entry"));
+    }
+
+    /// Proxies one client until its connection ends. `_slot` counts it meanwhile.
+    pub(crate) async fn serve(
+        self: Arc<Self>,
+        mut plain: impl AsyncRead + AsyncWrite + Reset + Unpin,
+        from: impl Display,
+        _slot: impl Sized,
         shutdown: ShutdownSignal,
     ) {
         // Every end is a reset, unless the relay passes on a clean one.
         plain.reset();
-        // Clients of a local port need no authentication.
-        slot.authenticated();
         let name = self.dialer.spec.name.as_str();
         let peer = &self.dialer.spec.id;
-        let early_data =
-            if self.dialer.sends_early_data() { EarlyData::read(&plain) } else { Ok(EarlyData::default()) };
+        let early_data = if self.dialer.sends_early_data() {
+            EarlyData::read(&mut plain)
+        } else {
+            Ok(EarlyData::default())
+        };
         let mut early_data = match early_data {
             Ok(early_data) => early_data,
             Err(error) => return tracing::debug!(name, %from, %error, "a client left at once"),

@@ -1,4 +1,5 @@
 //! Shares connections to one peer among many streams. A connection is kept until it is no longer usable.
+//! Another one is dialed when all are full, so the peer's limit of clients also bounds their number.
 //!
 //! One connection is dialed at a time, together with its first stream: only the response to that stream shows
 //! whether the peer accepts us, and how many streams. If the attempt fails, all that waited for it fail too,
@@ -21,8 +22,6 @@ use tokio::time::{Instant, timeout};
 use crate::proxy::stream::early_data::EarlyData;
 use crate::proxy::stream::open_streams::{CountedStream, OpenStreams};
 
-/// The most connections to one peer. They carry 6,400 streams at once.
-const CONNECTIONS_MAX: usize = 64;
 /// How long the first stream of a connection may take to open.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a later stream may take. After that the peer may have forgotten the connection, and another is
@@ -36,6 +35,8 @@ const RECENT: Duration = Duration::from_millis(100);
 /// A connection that carries many streams.
 pub(crate) trait SharedConnection: Clone + Send {
     type Stream: Send;
+    /// The room for one stream.
+    type Reservation: Send;
 
     /// Returns true if the connection can get another stream at all.
     fn is_usable(&self) -> bool;
@@ -43,12 +44,16 @@ pub(crate) trait SharedConnection: Clone + Send {
     /// Returns the connection's usage.
     fn usage(&self) -> &Arc<Usage>;
 
-    /// Returns the most streams that may be open at once.
-    fn streams_max(&self) -> usize;
+    /// Reserves room for a stream, if the peer allows another one now.
+    fn reserve(&self) -> Option<Self::Reservation>;
 
-    /// Requests a stream that begins with `early_data`, and waits for the peer's response. If `wait` is set,
-    /// also waits until another stream ends when all are in use.
-    fn open(&self, wait: bool, early_data: Bytes) -> impl Future<Output = Opened<Self::Stream>> + Send;
+    /// Requests a stream that begins with `early_data`, and waits for the peer's response. Without a reservation, also
+    /// waits for room.
+    fn open(
+        &self,
+        reservation: Option<Self::Reservation>,
+        early_data: Bytes,
+    ) -> impl Future<Output = Opened<Self::Stream>> + Send;
 
     /// Retires the connection: it gets no more streams, and closes when its open streams have ended.
     fn retire(&self);
@@ -64,8 +69,6 @@ pub(crate) enum Opened<S> {
     Unprocessed(Diagnostic),
     /// The connection broke. The peer may have processed the stream.
     Lost(Diagnostic),
-    /// All streams are in use.
-    Full,
 }
 
 /// The open streams of a connection, and the time of its last response.
@@ -92,7 +95,7 @@ pub(crate) struct Pool<C>(Mutex<Connections<C>>);
 
 struct Connections<C> {
     all: Vec<C>,
-    /// When the last failed attempt began, and why it failed.
+    /// Callers that arrived until this time share the error of the last failed attempt.
     failed: Option<(Instant, Diagnostic)>,
 }
 
@@ -103,27 +106,11 @@ impl<C> Default for Pool<C> {
 }
 
 /// The connection on which the next stream can be opened.
-enum Slot<'a, C> {
+enum Slot<'a, C: SharedConnection> {
     /// On an open connection.
-    Open(C, CountedStream, Capacity),
+    Open(C, CountedStream, C::Reservation),
     /// On a new connection, which the holder of this lock must dial.
     None(MutexGuard<'a, Connections<C>>),
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Capacity {
-    /// The connection is new.
-    New,
-    Free,
-    /// All streams are in use, and no more connections are allowed.
-    Full,
-}
-
-impl Capacity {
-    /// Returns how long the peer may take to open a stream.
-    fn timeout(self) -> Duration {
-        if self == Capacity::Free { NEXT_TIMEOUT } else { FIRST_TIMEOUT }
-    }
 }
 
 impl<C: SharedConnection> Pool<C> {
@@ -140,18 +127,16 @@ impl<C: SharedConnection> Pool<C> {
         let mut why = None;
         for _ in 0..TRIES_MAX {
             match self.find().await? {
-                Slot::Open(connection, counted, capacity) => {
-                    let sends_early = capacity == Capacity::Free
-                        && !early_data.bytes.is_empty()
-                        && connection.usage().has_responded_recently();
+                Slot::Open(connection, counted, reservation) => {
+                    let sends_early =
+                        !early_data.bytes.is_empty() && connection.usage().has_responded_recently();
                     let early = if sends_early { early_data.bytes.clone() } else { Bytes::new() };
-                    let reason = match open(&connection, capacity, early).await {
+                    let reason = match open(&connection, Some(reservation), early).await {
                         Opened::Stream(stream) => {
                             early_data.is_sent = sends_early;
                             return Ok((connection, stream, counted));
                         }
                         Opened::Refused(why) => return Err(why),
-                        Opened::Full => continue,
                         Opened::Unprocessed(reason) => reason,
                         Opened::Lost(reason) if !sends_early => reason,
                         Opened::Lost(reason) => {
@@ -166,8 +151,11 @@ impl<C: SharedConnection> Pool<C> {
                 Slot::None(mut connections) => {
                     let began = Instant::now();
                     let outcome = Box::pin(dial(connect())).await;
-                    let (connection, opened) =
-                        outcome.inspect_err(|why| connections.failed = Some((began, why.clone())))?;
+                    let (connection, opened) = outcome.inspect_err(|why| {
+                        // After a timeout, those that arrived meanwhile would only wait for another one.
+                        let until = if began.elapsed() >= NEXT_TIMEOUT { Instant::now() } else { began };
+                        connections.failed = Some((until, why.clone()));
+                    })?;
                     connections.all.push(connection.clone());
                     let counted = connection.usage().streams.add();
                     return opened.map(|stream| (connection, stream, counted));
@@ -188,11 +176,9 @@ impl<C: SharedConnection> Pool<C> {
         let began = Instant::now();
         let mut connections = self.0.lock().await;
         connections.all.retain(C::is_usable);
-        let has_room = |one: &&C| one.usage().streams.count() < one.streams_max();
-        let free = connections.all.iter().find(has_room).map(|one| (one, Capacity::Free));
-        let full = || connections.all.first().filter(|_| connections.all.len() >= CONNECTIONS_MAX);
-        if let Some((connection, capacity)) = free.or_else(|| full().map(|one| (one, Capacity::Full))) {
-            return Ok(Slot::Open(connection.clone(), connection.usage().streams.add(), capacity));
+        let free = connections.all.iter().find_map(|connection| Some((connection, connection.reserve()?)));
+        if let Some((connection, reservation)) = free {
+            return Ok(Slot::Open(connection.clone(), connection.usage().streams.add(), reservation));
         }
         match &connections.failed {
             // This caller waited for the attempt that failed.
@@ -205,17 +191,15 @@ impl<C: SharedConnection> Pool<C> {
 /// Requests a stream, with a time limit.
 async fn open<C: SharedConnection>(
     connection: &C,
-    capacity: Capacity,
+    reservation: Option<C::Reservation>,
     early_data: Bytes,
 ) -> Opened<C::Stream> {
-    let opened = timeout(capacity.timeout(), connection.open(capacity != Capacity::Free, early_data)).await;
+    let limit = if reservation.is_none() { FIRST_TIMEOUT } else { NEXT_TIMEOUT };
+    let opened = timeout(limit, connection.open(reservation, early_data)).await;
     if let Ok(Opened::Stream(_)) = opened {
         connection.usage().note_response();
     }
-    // A full connection remains usable.
-    opened.unwrap_or_else(|_| {
-        if capacity == Capacity::Full { Opened::Refused(timed_out()) } else { Opened::Lost(timed_out()) }
-    })
+    opened.unwrap_or_else(|_| Opened::Lost(timed_out()))
 }
 
 /// Returns a new connection with the outcome of its first stream.
@@ -223,11 +207,10 @@ async fn dial<C: SharedConnection>(
     connecting: impl Future<Output = Result<C, Diagnostic>>,
 ) -> Result<(C, Result<C::Stream, Diagnostic>), Diagnostic> {
     let connection = connecting.await?;
-    let why = match open(&connection, Capacity::New, Bytes::new()).await {
+    let why = match open(&connection, None, Bytes::new()).await {
         Opened::Stream(stream) => return Ok((connection, Ok(stream))),
         Opened::Refused(why) => return Ok((connection, Err(why))),
         Opened::Unprocessed(why) | Opened::Lost(why) => why,
-        Opened::Full => timed_out(),
     };
     connection.retire();
     Err(why)
@@ -263,6 +246,7 @@ mod tests {
 
     impl SharedConnection for Fake {
         type Stream = ();
+        type Reservation = ();
 
         fn is_usable(&self) -> bool {
             self.retired.load(Ordering::Relaxed) == 0
@@ -272,11 +256,11 @@ mod tests {
             &self.usage
         }
 
-        fn streams_max(&self) -> usize {
-            100
+        fn reserve(&self) -> Option<()> {
+            Some(())
         }
 
-        async fn open(&self, _wait: bool, early_data: Bytes) -> Opened<()> {
+        async fn open(&self, _: Option<()>, early_data: Bytes) -> Opened<()> {
             let is_early = !early_data.is_empty();
             self.peers.received.lock().push((self.number, early_data));
             let response = if is_early { self.peers.response.lock().take() } else { None };

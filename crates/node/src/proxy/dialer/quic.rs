@@ -3,29 +3,30 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{ErrorCode, error_code};
+use certus_pki::{ErrorCode, defaults, error_code};
 use certus_runtime::metrics::{Metrics, Side};
 use certus_runtime::net::connect::{first_of, unreachable};
 use certus_runtime::net::quic_endpoint::dialing_endpoint;
 use certus_runtime::net::resolve::with_addresses;
-use certus_tls::quic::QuicConnection;
+use certus_tls::quic::{Link, QuicConnection};
 use certus_tls::{Client, HandshakeError};
 use certus_transport::BearerToken;
 use certus_transport::h2::STREAMS_MAX;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use quinn::{ConnectionError, Endpoint, ReadError, ReadExactError};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use zeroize::Zeroizing;
 
 use crate::proxy::bearer::TokenFile;
 use crate::proxy::context::CLOSE_TIMEOUT;
 use crate::proxy::dialer::pool::{Opened, SharedConnection, Usage};
+use crate::proxy::dialer::transport_probe::is_quic;
 use crate::proxy::stream::errors::no_response;
 use crate::proxy::stream::quic_protocol::{
     BEARER, CUT, DONE, PLAIN, SEALED, cut_reason, explain_lost, is_unprocessed, silent,
@@ -34,6 +35,8 @@ use crate::proxy::stream::quic_stream::{ABORTED, QuicStream};
 
 /// How many other addresses an error names.
 const OTHERS_NAMED: usize = 3;
+/// A link is long if this many probes in a row are slow.
+const LINK_PROBES: usize = 3;
 
 /// A dialed connection.
 #[derive(Clone)]
@@ -42,8 +45,6 @@ pub(crate) struct DialedQuic {
     e2e: bool,
     token: Option<Arc<TokenFile>>,
     usage: Arc<Usage>,
-    /// How many open streams the peer accepts, as far as its flow control has shown.
-    streams_max: Arc<AtomicUsize>,
     /// Closes the connection when the last clone is dropped.
     users: Arc<DropGuard>,
 }
@@ -63,8 +64,7 @@ impl DialedQuic {
             }
             watched.admission().close();
         });
-        let streams_max = Arc::new(AtomicUsize::new(STREAMS_MAX as usize));
-        DialedQuic { connection, e2e, token, usage: Arc::default(), streams_max, users }
+        DialedQuic { connection, e2e, token, usage: Arc::default(), users }
     }
 
     fn explain(&self, error: &ConnectionError) -> Diagnostic {
@@ -79,6 +79,7 @@ impl DialedQuic {
 
 impl SharedConnection for DialedQuic {
     type Stream = QuicStream;
+    type Reservation = QuicStream;
 
     fn is_usable(&self) -> bool {
         self.connection.admission().is_usable() && self.connection.connection().close_reason().is_none()
@@ -88,28 +89,24 @@ impl SharedConnection for DialedQuic {
         &self.usage
     }
 
-    fn streams_max(&self) -> usize {
-        self.streams_max.load(Ordering::Relaxed)
+    /// Only flow control shows how many streams the peer allows. Our receive window has room for [`STREAMS_MAX`].
+    fn reserve(&self) -> Option<QuicStream> {
+        if self.usage.streams.count() >= STREAMS_MAX as usize {
+            return None;
+        }
+        let (send, receive) = self.connection.connection().open_bi().now_or_never()?.ok()?;
+        Some(QuicStream::new(send, receive, None))
     }
 
-    async fn open(&self, wait: bool, early_data: Bytes) -> Opened<QuicStream> {
+    async fn open(&self, reservation: Option<QuicStream>, early_data: Bytes) -> Opened<QuicStream> {
         let quic = self.connection.connection();
-        let mut opening = quic.open_bi().boxed();
-        let opened = match opening.as_mut().now_or_never() {
-            Some(opened) => opened,
-            None if wait => opening.await,
-            None => {
-                // The peer accepts no more than are open now. This stream is counted already.
-                let open = self.usage.streams.count().saturating_sub(1);
-                self.streams_max.store(open.max(1), Ordering::Relaxed);
-                return Opened::Full;
-            }
+        let mut stream = match reservation {
+            Some(stream) => stream,
+            None => match quic.open_bi().await {
+                Ok((send, receive)) => QuicStream::new(send, receive, None),
+                Err(error) => return Opened::Unprocessed(self.explain(&error)),
+            },
         };
-        let (send, receive) = match opened {
-            Ok(opened) => opened,
-            Err(error) => return Opened::Unprocessed(self.explain(&error)),
-        };
-        let mut stream = QuicStream::new(send, receive, None);
         stream.user = Some(self.users.clone());
         let mut response = [0; 2];
         let head = match self.token.as_ref().map(|token| token.current()).transpose() {
@@ -201,7 +198,7 @@ impl Endpoints {
         let endpoints = std::mem::take(&mut *self.0.lock());
         for endpoint in endpoints.into_iter().flatten() {
             endpoint.close(DONE, b"this node ends");
-            let _ = tokio::time::timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
+            let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
         }
     }
 
@@ -215,8 +212,9 @@ impl Endpoints {
             let why = Diagnostic::new(error_code::LISTEN, "cannot open a UDP socket");
             (address, why.fact("the system says", error))
         })?;
+        let link = measure_link(address).await;
         let began = Instant::now();
-        let outcome = client.connect_quic(&endpoint, address).await;
+        let outcome = client.connect_quic_over(link, &endpoint, address).await;
         metrics.time_handshake(Side::Client, began, &outcome);
         metrics.handshake(Side::Client, outcome.as_ref().map(drop));
         outcome.map_err(|error| match error {
@@ -236,6 +234,17 @@ impl Endpoints {
         *slot = Some(endpoint.clone());
         Ok(endpoint)
     }
+}
+
+/// Returns the kind of link to `address`. Version Negotiation costs the server no cryptography, so its delay is that of the
+/// link. A busy machine delays some answers, and a probe may be lost.
+async fn measure_link(address: SocketAddr) -> Link {
+    for _ in 0..LINK_PROBES {
+        if timeout(Duration::from_millis(defaults::LONG_LINK_MILLIS), is_quic(address)).await.is_ok() {
+            return Link::Short;
+        }
+    }
+    Link::Long
 }
 
 /// Combines the errors of all addresses of a name. The error of an address that answered is the most useful.

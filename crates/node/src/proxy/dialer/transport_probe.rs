@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::proxy::context::{ALPN, ALPN_E2E};
-use crate::spec::{PeerSpec, Transport};
+use crate::spec::{PeerId, PeerSpec, Transport};
 
 /// How often a peer is probed that fails again and again.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -69,6 +69,7 @@ impl TransportProbe {
 /// Returns true if a probe could explain more than `why`. Behind a proxy it would reach only the proxy.
 pub(crate) fn can_explain(spec: &PeerSpec, why: &Diagnostic) -> bool {
     spec.transport != Transport::Postgres
+        && spec.alpn.is_none()
         && may_differ(why.code, spec.transport)
         && !spec.intermediary
         && spec.http_proxy.is_none()
@@ -96,10 +97,10 @@ async fn probe(spec: &PeerSpec, clock: &Clock) -> Option<Observed> {
     match alpn_of(address, &all, clock).await {
         Ok(Some(protocol)) => {
             let found = transport_of(&protocol);
-            // A server that supports several protocols may have selected another one.
+            // Another server that supports several protocols may have selected another one.
             let expected =
                 if spec.transport == Transport::Quic { &[][..] } else { protocols_of(spec.transport) };
-            let is_supported = found != Some(spec.transport)
+            let is_supported = ![Some(spec.transport), Some(Transport::Tcp)].contains(&found)
                 && !expected.is_empty()
                 && matches!(alpn_of(address, expected, clock).await, Ok(Some(_)));
             Some(Observed::Tls(if is_supported { Some(spec.transport) } else { found }))
@@ -162,7 +163,8 @@ async fn quic_answers(address: &str) -> bool {
     timeout(QUIC_TIMEOUT, answered).await.ok().flatten().unwrap_or(false)
 }
 
-async fn is_quic(to: SocketAddr) -> Option<bool> {
+/// Sends a reserved version, and waits for the answer without a time limit.
+pub(super) async fn is_quic(to: SocketAddr) -> Option<bool> {
     let any: SocketAddr = match to {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -195,6 +197,12 @@ fn explain(spec: &PeerSpec, observed: Observed, why: &Diagnostic) -> Option<Diag
             return Some(busy.fact("address", &spec.address).fact("at first", &why.message));
         }
         Observed::Quic => ("quic".to_owned(), same(Transport::Quic)),
+        Observed::Tls(Some(Transport::H2))
+            if ours == Transport::Tcp && spec.id == PeerId::ByName && !is_plaintext =>
+        {
+            let hint = "set `alpn: h2` for a server of gRPC or HTTP/2, or `transport: h2` for an `h2` listener of Certus";
+            ("h2 over TLS".to_owned(), hint.to_owned())
+        }
         Observed::Tls(Some(other)) if other != ours => (format!("{other} over TLS"), same(other)),
         Observed::Tls(Some(_)) if is_plaintext => {
             let hint = "remove `plaintext: true` from this peer, or set it for that listener";

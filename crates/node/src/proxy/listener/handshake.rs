@@ -11,7 +11,7 @@ use certus_runtime::clock::duration;
 use certus_runtime::metrics::Side;
 use certus_runtime::net::listen::ConnectionSlot;
 use certus_tls::{Admission, HandshakeError};
-use certus_transport::postgres;
+use certus_transport::postgres::{self, Opening};
 use certus_transport::proxy_protocol::{Ends, Header, ProxyProtocolError, read_header};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::proxy::listener::backend::BackendStream;
 use crate::proxy::listener::inbound::Inbound;
+use crate::proxy::listener::postgres_cancel::no_such_session;
 use crate::proxy::listener::proxy_header::Addresses;
 use crate::proxy::plaintext_clients::PlaintextConnection;
 use crate::proxy::shutdown::ShutdownSignal;
@@ -153,11 +154,19 @@ impl Inbound {
             };
             match offered.map_err(|_| self.timed_out())? {
                 Err(_) => return Ok(self.count_silent_client(addresses.from)),
-                Ok(false) if !matches!(self.spec.tls.mtls, Mtls::Permissive { .. }) => {
+                Ok(Opening::Cancel(request)) if let Some(session) = self.session_to_cancel(&request) => {
+                    return self.forward_cancel(tcp, &request, &session, *addresses).await.map(|()| None);
+                }
+                Ok(Opening::Tls) => {}
+                Ok(_) if matches!(self.spec.tls.mtls, Mtls::Permissive { .. }) => {}
+                Ok(Opening::Cancel(_)) => {
+                    refuse(tcp, &[]).await;
+                    return Err(no_such_session());
+                }
+                Ok(Opening::Plaintext) => {
                     refuse(tcp, &postgres::tls_required()).await;
                     return Err(plaintext_client(PlaintextProtocol::Postgres));
                 }
-                Ok(_) => {}
             }
         }
         let peeked = match self.spec.tls.mtls {
@@ -357,9 +366,7 @@ async fn refuse(mut tcp: TcpStream, reason: &[u8]) {
 fn plaintext_client(protocol: PlaintextProtocol) -> Diagnostic {
     let hint = match protocol {
         PlaintextProtocol::ProxyHeader => "`proxy_protocol: {accept: true}` accepts it",
-        PlaintextProtocol::Postgres => {
-            "sslmode=verify-full; libpq before version 17 also cancels queries without TLS"
-        }
+        PlaintextProtocol::Postgres => "give the client sslmode=verify-full, and its certificate",
         _ => {
             "remove `plaintext: true` from the peer; another program must use TLS too, or connect through a peer"
         }

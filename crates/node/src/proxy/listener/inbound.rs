@@ -17,7 +17,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::proxy::context::{ALPN, ALPN_E2E, ProxyContext, node_stops};
-use crate::proxy::listener::backend::BackendStream;
+use crate::proxy::dial_queue::{DialError, DialQueue};
+use crate::proxy::listener::backend::{BackendStream, dials_at_once};
 use crate::proxy::listener::proxy_header::{self, Addresses};
 use crate::proxy::plaintext_clients::PermissiveListener;
 use crate::proxy::replaceable::Replaceable;
@@ -30,11 +31,16 @@ use crate::proxy::tokens::Tokens;
 use crate::report::audit::ConnectionDetails;
 use crate::spec::{Backend, E2e, ListenerSpec, Mtls, Transport};
 
+/// The protocols of a `tcp` listener without `alpn`. A client that offers both gets what it would use without ALPN. A
+/// gRPC client offers only `h2`, and refuses a server that does not select it.
+const DEFAULT_ALPN: [&[u8]; 2] = [b"http/1.1", b"h2"];
+
 pub(crate) struct Inbound {
     pub(crate) spec: ListenerSpec,
     pub(crate) server: Arc<Server>,
     pub(crate) context: ProxyContext,
     pub(crate) handshakes: HandshakeLimit,
+    backend_queue: DialQueue,
     /// Records plaintext clients, if the listener is permissive.
     pub(crate) permissive: Option<Arc<PermissiveListener>>,
     /// Checks bearer tokens, if the listener accepts them.
@@ -98,6 +104,7 @@ impl Inbound {
         context: ProxyContext,
     ) -> Inbound {
         let handshakes = HandshakeLimit::new(spec.limits.handshakes);
+        let backend_queue = DialQueue::new(dials_at_once(spec.forward.as_ref()));
         let server = Arc::new(Inbound::server(&spec, credentials));
         if spec.acme.as_ref().is_some_and(|acme| acme.challenge == AcmeChallenge::TlsAlpn01) {
             server.answer_challenges(context.wallet.challenges().clone());
@@ -111,6 +118,7 @@ impl Inbound {
             spec,
             context,
             handshakes,
+            backend_queue,
             permissive,
             tokens,
             service_changed: CancellationToken::new(),
@@ -136,6 +144,12 @@ impl Inbound {
             Transport::H2 => vec![b"h2".to_vec()],
             Transport::Ws => vec![b"http/1.1".to_vec()],
         };
+        if spec.transport == Transport::Tcp {
+            let own = spec.alpn.iter().map(|protocol| protocol.as_bytes().to_vec());
+            options.alpn.extend(
+                own.chain(DEFAULT_ALPN.map(<[u8]>::to_vec).into_iter().filter(|_| spec.alpn.is_empty())),
+            );
+        }
         // Other programs connect directly, without ALPN. A client that does not offer h2 to an HTTP/2
         // listener uses another transport.
         options.alpn_optional =
@@ -307,7 +321,7 @@ impl Inbound {
         };
         let connected = tokio::select! {
             () = shutdown.ending.cancelled() => return Box::pin(tunnel.abort(&node_stops())).await,
-            connected = self.connect_backend(backend, admission, *addresses) => connected,
+            connected = Box::pin(self.connect_backend(backend, admission, *addresses)) => connected,
         };
         let backend = match connected {
             Ok(backend) => backend,
@@ -333,6 +347,10 @@ impl Inbound {
         let name = self.spec.name.as_str();
         let peer = admission.peer_name();
         self.count_accepted(&peer);
+        let backend = match self.spec.transport {
+            Transport::Postgres => self.note_cancel_key(backend, admission),
+            _ => backend,
+        };
         let from = addresses.from;
         let close_notify = self.spec.tls.close_notify;
         let (bytes, ended) =
@@ -370,17 +388,21 @@ impl Inbound {
         admission: &Admission,
         addresses: Addresses,
     ) -> Result<BackendStream, Diagnostic> {
-        let backend_error = |error: std::io::Error| {
+        let backend_error = |error: &std::io::Error| {
             Diagnostic::new(error_code::BACKEND, "the service does not answer")
                 .fact("address", backend)
                 .fact("the system says", error)
         };
         let began = Instant::now();
-        let mut stream = BackendStream::connect(backend).await.map_err(backend_error)?;
+        let attempt = || async {
+            let connected = BackendStream::connect(backend, self.spec.forward_from).await;
+            connected.map_err(|error| DialError::of_connect(&error, backend_error(&error)))
+        };
+        let mut stream = self.backend_queue.run(attempt).await?;
         if self.spec.proxy_protocol.send {
             let header = proxy_header::header(admission, addresses);
             let header = header.encode().map_err(|error| error.explain())?;
-            stream.write_all(&header).await.map_err(backend_error)?;
+            stream.write_all(&header).await.map_err(|error| backend_error(&error))?;
         }
         self.context.metrics.time_proxy_setup(Side::Server, began);
         Ok(stream)

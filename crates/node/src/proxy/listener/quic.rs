@@ -12,7 +12,7 @@ use certus_runtime::clock::duration;
 use certus_runtime::metrics::Side;
 use certus_runtime::net::listen::sockets::Inherited;
 use certus_runtime::net::listen::{
-    ConnectionLimit, ConnectionSlot, ENDED_QUIC_MAX, Socket, UNVALIDATED_QUIC_MAX,
+    ConnectionLimit, ConnectionSlot, ENDED_QUIC_MAX, Socket, UNVALIDATED_QUIC_MAX, Wildcard,
 };
 use certus_tls::quic::QuicConnection;
 use certus_transport::e2e;
@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
+use crate::proxy::accept::ConnectionHandler;
 use crate::proxy::context::{CLOSE_TIMEOUT, Current};
 use crate::proxy::error::ProxyError;
 use crate::proxy::listener::inbound::{Inbound, Refusal};
@@ -47,13 +48,16 @@ pub(crate) struct BoundPort {
 }
 
 /// Binds the UDP port of a listener, at every address of its name.
-pub(crate) async fn bind(inbound: &Inbound) -> Result<(Vec<BoundPort>, SocketAddr), ProxyError> {
+pub(crate) async fn bind(
+    inbound: &Inbound,
+    wildcard: Wildcard,
+) -> Result<(Vec<BoundPort>, SocketAddr), ProxyError> {
     let spec = &inbound.spec;
     let failed = |error| ProxyError::Listen { name: spec.name.clone(), address: spec.address.clone(), error };
     // Reports an unusable certificate before anything listens.
     inbound.server.quic_endpoint(spec.limits.streams).map_err(io::Error::other).map_err(failed)?;
     let context = &inbound.context;
-    let (sockets, address) = context.listen::<UdpPort>(&spec.name, &spec.address).await?;
+    let (sockets, address) = context.listen::<UdpPort>(&spec.name, &spec.address, wildcard).await?;
     let port = |UdpPort { udp, is_inherited }| {
         let released = context.inherited.gone.clone().filter(|_| is_inherited);
         BoundPort { udp, released }
@@ -72,8 +76,8 @@ impl Socket for UdpPort {
         inherited.udp(address).map(|udp| UdpPort { udp, is_inherited: true })
     }
 
-    fn open(address: SocketAddr) -> io::Result<UdpPort> {
-        Ok(UdpPort { udp: Socket::open(address)?, is_inherited: false })
+    fn open(address: SocketAddr, wildcard: Wildcard) -> io::Result<UdpPort> {
+        Ok(UdpPort { udp: Socket::open(address, wildcard)?, is_inherited: false })
     }
 
     fn bound(&self) -> io::Result<SocketAddr> {
@@ -166,7 +170,7 @@ impl Port {
         }
         let from = incoming.remote_address();
         let Some((slot, _)) = self.limit.reserve(from.ip(), limits.connections) else {
-            inbound.failed(from, "", ConnectionLimit::exceeded(limits.connections));
+            inbound.rejected(from, ConnectionLimit::exceeded(limits.connections));
             return incoming.refuse();
         };
         let to = endpoint

@@ -30,7 +30,7 @@ impl ConnectionHandler for Inbound {
     }
 
     fn rejected(&self, from: SocketAddr, why: Diagnostic) {
-        self.failed(from, "", why);
+        self.failed(from, "", why.hint("raise `limits.connections` of this listener"));
     }
 
     async fn proxy(

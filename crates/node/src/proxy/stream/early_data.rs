@@ -2,10 +2,11 @@
 //! stream.
 
 use std::io;
+use std::pin::Pin;
+use std::task::{Context, Waker};
 
 use bytes::Bytes;
-use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 /// The maximum size of early data: enough for most requests, and no more than fits beside the request that
 /// opens a stream.
@@ -21,13 +22,11 @@ pub(crate) struct EarlyData {
 
 impl EarlyData {
     /// Reads what has arrived. The result is empty if the client has sent nothing yet.
-    pub(crate) fn read(plain: &TcpStream) -> io::Result<EarlyData> {
+    pub(crate) fn read(plain: &mut (impl AsyncRead + Unpin)) -> io::Result<EarlyData> {
         let mut buffer = [0; EARLY_BYTES_MAX];
-        match plain.try_read(&mut buffer) {
-            Ok(count) => Ok(EarlyData { bytes: Bytes::copy_from_slice(&buffer[..count]), is_sent: false }),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(EarlyData::default()),
-            Err(error) => Err(error),
-        }
+        let mut buffer = ReadBuf::new(&mut buffer);
+        let _ = Pin::new(plain).poll_read(&mut Context::from_waker(Waker::noop()), &mut buffer)?;
+        Ok(EarlyData { bytes: Bytes::copy_from_slice(buffer.filled()), is_sent: false })
     }
 
     /// Writes the bytes, unless the peer has received them. Returns their number.

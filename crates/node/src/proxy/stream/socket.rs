@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use certus_os::system;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{sleep, timeout};
 
 /// The smallest send buffer is writable with one short segment unacknowledged. If that is lost, Linux sends
@@ -31,6 +31,12 @@ pub(crate) trait Reset {
 impl Reset for TcpStream {
     fn tcp(&self) -> Option<&TcpStream> {
         Some(self)
+    }
+}
+
+impl Reset for UnixStream {
+    fn tcp(&self) -> Option<&TcpStream> {
+        None
     }
 }
 

@@ -9,13 +9,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::support::authority::Authority;
-use crate::support::world::{carried, pair, ping, service};
+use crate::support::long_link::long_link;
+use crate::support::world::{carried, pair, ping, reaching, service, serving};
 use crate::support::{soon, until};
 
 /// More than the four that filled the window of a connection once.
 const PAUSED: usize = 10;
 /// What each of them is sent: more than all buffers on the way hold.
-const DOWNLOAD: u64 = 24 << 20;
+const DOWNLOAD: u64 = 48 << 20;
 
 /// Sends `DOWNLOAD` to who asks with a `d`, and echoes everything else.
 async fn downloads(sent: Arc<AtomicU64>) -> std::net::SocketAddr {
@@ -80,5 +81,20 @@ async fn callers_that_pause_reading_stop_no_other_caller() {
         let mut rest = Vec::new();
         soon("the rest", paused.remove(0).read_to_end(&mut rest)).await.unwrap();
         assert_eq!(rest.len() as u64, DOWNLOAD - 1, "{transport}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn on_a_long_link_a_stream_gets_a_large_window_and_stops_no_other() {
+    for transport in [Transport::H2, Transport::Quic] {
+        let authority = Authority::new("prod");
+        let one = serving(&authority, transport, downloads(Arc::default()).await).await;
+        let (link, bytes) = long_link(transport == Transport::Quic, one.port()).await;
+        let two = reaching(&authority, transport, "worker/web-2", link).await;
+        let mut before = carried(two.port()).await;
+        let _paused = pauses(two.port()).await;
+        // The window of a short link and the client's socket hold 5 MiB.
+        until("the window has grown", || bytes.load(Ordering::Relaxed) > 15 << 20).await;
+        ping(&mut before).await.unwrap_or_else(|error| panic!("{transport}: {error}"));
     }
 }

@@ -3,6 +3,8 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -18,24 +20,40 @@ pub enum Listening {
     Tcp(TcpListener),
     /// A UDP socket, for QUIC.
     Udp(UdpSocket),
+    /// A Unix socket, the local port of a peer.
+    Unix(UnixListener),
 }
 
 impl Listening {
     /// Wraps a socket received from another process.
     #[doc(hidden)]
     pub fn received(fd: OwnedFd) -> io::Result<Listening> {
-        let is_tcp = certus_os::system::is_stream_socket(&fd)?;
-        Ok(if is_tcp { Listening::Tcp(fd.into()) } else { Listening::Udp(fd.into()) })
+        if !certus_os::system::is_stream_socket(&fd)? {
+            return Ok(Listening::Udp(fd.into()));
+        }
+        let unix = UnixListener::from(fd);
+        Ok(if unix.local_addr().is_ok() {
+            Listening::Unix(unix)
+        } else {
+            Listening::Tcp(OwnedFd::from(unix).into())
+        })
+    }
+
+    /// Returns the path of a Unix socket.
+    pub fn path(&self) -> Option<PathBuf> {
+        let Listening::Unix(unix) = self else { return None };
+        unix.local_addr().ok()?.as_pathname().map(Path::to_owned)
     }
 
     /// Returns the local address.
     ///
     /// # Errors
-    /// The system's error.
+    /// The system's error, or it is a Unix socket.
     pub fn address(&self) -> io::Result<SocketAddr> {
         match self {
             Listening::Tcp(tcp) => tcp.local_addr(),
             Listening::Udp(udp) => udp.local_addr(),
+            Listening::Unix(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 }
@@ -45,6 +63,7 @@ impl AsFd for Listening {
         match self {
             Listening::Tcp(tcp) => tcp.as_fd(),
             Listening::Udp(udp) => udp.as_fd(),
+            Listening::Unix(unix) => unix.as_fd(),
         }
     }
 }
@@ -56,6 +75,8 @@ pub enum Open {
     Tcp(Weak<TcpListeners>),
     /// The UDP sockets of one address.
     Udp(Vec<Weak<UdpSocket>>),
+    /// The Unix socket of a peer.
+    Unix(Weak<tokio::net::UnixListener>),
     /// A peer without a local port.
     None,
 }
@@ -72,6 +93,10 @@ impl Open {
             Open::Udp(udp) => {
                 let open = udp.iter().filter_map(Weak::upgrade);
                 open.filter_map(|udp| udp.try_clone().ok()).map(Listening::Udp).collect()
+            }
+            Open::Unix(unix) => {
+                let again = unix.upgrade().and_then(|unix| unix.as_fd().try_clone_to_owned().ok());
+                again.map(|fd| Listening::Unix(fd.into())).into_iter().collect()
             }
             Open::None => Vec::new(),
         }
@@ -97,7 +122,7 @@ impl Inherited {
     pub(crate) fn tcp(&self, address: SocketAddr) -> Option<tokio::net::TcpListener> {
         match self.take(address, |socket| matches!(socket, Listening::Tcp(_)))? {
             Listening::Tcp(tcp) => tcp.set_nonblocking(true).and_then(|()| tcp.try_into()).ok(),
-            Listening::Udp(_) => None,
+            _ => None,
         }
     }
 
@@ -106,7 +131,16 @@ impl Inherited {
     pub fn udp(&self, address: SocketAddr) -> Option<UdpSocket> {
         match self.take(address, |socket| matches!(socket, Listening::Udp(_)))? {
             Listening::Udp(udp) => Some(udp),
-            Listening::Tcp(_) => None,
+            _ => None,
+        }
+    }
+
+    /// Returns the Unix socket that listens at `path`.
+    #[doc(hidden)]
+    pub fn unix(&self, path: &Path) -> Option<tokio::net::UnixListener> {
+        match self.lock().extract_if(.., |socket| socket.path().is_some_and(|bound| bound == path)).next()? {
+            Listening::Unix(unix) => unix.set_nonblocking(true).and_then(|()| unix.try_into()).ok(),
+            _ => None,
         }
     }
 

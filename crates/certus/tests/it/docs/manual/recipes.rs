@@ -224,6 +224,7 @@ mod static_checks {
             all.filter(|block| block.language == "yaml").map(|block| block.text).collect();
         assert!(configs.len() >= 14, "{}", configs.len());
         for config in configs {
+            let config = config.replace("/run/certus/shop/", reader.world.path("").to_str().unwrap());
             reader.world.write("certus.yaml", &config.replace("/etc/certus/", ""));
             let said = reader.world.run(&["config", "check", "certus.yaml"]);
             assert_eq!(said.code, 0, "{config}\n{}", said.stderr);
