@@ -41,6 +41,14 @@ fn the_owner_group_and_mode_of_a_peers_socket_decide_who_connects() {
         agent.signal(Signal::HUP);
         until(access, || admitted() == expected, || agent.log());
     }
+
+    let other = world.write_secret("other", "");
+    fs::remove_file(world.path("web.sock")).unwrap();
+    std::os::unix::fs::symlink(&other, world.path("web.sock")).unwrap();
+    world.write("a.yaml", &with_socket(&world, at, service, "mode: '0666'"));
+    agent.signal(Signal::HUP);
+    agent.wait_for_log("is not a socket");
+    assert_eq!(fs::metadata(other).unwrap().mode() & 0o777, 0o600);
 }
 
 #[test]

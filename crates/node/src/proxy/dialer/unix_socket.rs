@@ -46,11 +46,7 @@ pub fn check_socket(path: &Path, access: &SocketAccess, user: Option<u32>) -> Re
         .hint("use a directory that only root and the node's user can change, such as /run/certus"));
     }
     if fs::symlink_metadata(path).is_ok_and(|file| !file.file_type().is_socket()) {
-        return Err(Diagnostic::new(
-            error_code::LISTEN,
-            format!("{} exists, and is not a socket", path.display()),
-        )
-        .hint("move it away, or choose another path in `listen`"));
+        return Err(not_a_socket(path));
     }
     accounts_of(access).map(drop)
 }
@@ -90,22 +86,38 @@ pub(crate) async fn bind(
 pub(crate) fn set_access(path: &Path, access: &SocketAccess) -> Result<(), Diagnostic> {
     let failed = |error| cannot_listen(path, &error);
     let (owner, group) = accounts_of(access)?;
-    let file = fs::symlink_metadata(path).map_err(failed)?;
+    let user = system::user_id();
     let dir = fs::metadata(path.parent().unwrap_or(path)).map_err(failed)?;
     let usual_group = if dir.mode() & SET_GROUP == 0 { system::group_id() } else { dir.gid() };
-    let owner = Some(owner.unwrap_or_else(system::user_id)).filter(|owner| *owner != file.uid());
-    let group = Some(group.unwrap_or(usual_group)).filter(|group| *group != file.gid());
-    if owner.or(group).is_some() {
-        lchown(path, owner, group).map_err(|error| {
-            Diagnostic::new(error_code::LISTEN, format!("cannot set the owner and group of {}", path.display()))
-                .fact("the system says", error)
-                .hint(
-                    "only root can do that. Remove `owner` and `group`, set `mode: 0660`, and let the directory give the \
-                     group: `d /run/certus/NAME 2750 certus GROUP` in /etc/tmpfiles.d/certus.conf",
-                )
-        })?;
+    // In a sticky directory, the socket's owner can replace it with a link, which chmod would follow. So it is ours meanwhile.
+    set_owner(path, user, group.unwrap_or(usual_group))?;
+    let file = fs::symlink_metadata(path).map_err(failed)?;
+    if !file.file_type().is_socket() || file.uid() != user {
+        return Err(not_a_socket(path));
     }
-    fs::set_permissions(path, Permissions::from_mode(access.mode)).map_err(failed)
+    fs::set_permissions(path, Permissions::from_mode(access.mode)).map_err(failed)?;
+    set_owner(path, owner.unwrap_or(user), file.gid())
+}
+
+/// Calls lchown(2) only for a change: the shipped units forbid the call.
+fn set_owner(path: &Path, owner: u32, group: u32) -> Result<(), Diagnostic> {
+    let file = fs::symlink_metadata(path).map_err(|error| cannot_listen(path, &error))?;
+    if (file.uid(), file.gid()) == (owner, group) {
+        return Ok(());
+    }
+    lchown(path, Some(owner), Some(group)).map_err(|error| {
+        Diagnostic::new(error_code::LISTEN, format!("cannot set the owner and group of {}", path.display()))
+            .fact("the system says", error)
+            .hint(
+                "only root can do that. Remove `owner` and `group`, set `mode: 0660`, and let the directory give the \
+                 group: `d /run/certus/NAME 2750 certus GROUP` in /etc/tmpfiles.d/certus.conf",
+            )
+    })
+}
+
+fn not_a_socket(path: &Path) -> Diagnostic {
+    Diagnostic::new(error_code::LISTEN, format!("{} exists, and is not a socket", path.display()))
+        .hint("move it away, or choose another path in `listen`")
 }
 
 fn accounts_of(access: &SocketAccess) -> Result<(Option<u32>, Option<u32>), Diagnostic> {
