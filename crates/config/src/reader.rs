@@ -289,7 +289,7 @@ impl Reader<'_> {
             }
             _ if self.has_unquoted_address(line) => {
                 at_line("an address that begins with `*` or `[` needs quotes")
-                    .fact("expected", "as \"*:9443\" or \"[::]:9443\"")
+                    .hint("put the whole address between double quotes")
             }
             error => match yaml_error::own_message(error) {
                 Some(message) => at_line(message),

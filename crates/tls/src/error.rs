@@ -206,8 +206,9 @@ impl Explain for HandshakeError {
             }
             HandshakeError::Busy => Diagnostic::new(error_code::TOO_MANY_CONNECTIONS, self.to_string())
                 .hint("it has reached `limits.connections` or is shutting down; see its log"),
-            HandshakeError::Timeout => Diagnostic::new(error_code::HANDSHAKE_TIMEOUT, self.to_string())
-                .hint("the server there does not speak TLS, or a firewall drops packets"),
+            HandshakeError::Timeout => Diagnostic::new(error_code::HANDSHAKE_TIMEOUT, self.to_string()).hint(
+                "the server there hangs, is overloaded or does not speak TLS, or a firewall drops packets",
+            ),
             HandshakeError::Io { .. } => Diagnostic::new(error_code::HANDSHAKE_FAILED, self.to_string())
                 .hint("see the peer's log for the reason"),
             HandshakeError::NoIdentity => Diagnostic::new(error_code::OWN_CERTIFICATE, self.to_string())

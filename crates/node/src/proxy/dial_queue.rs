@@ -117,7 +117,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lone_attempt_is_repeated_only_if_the_server_is_busy() {
-        let kinds: [(fn(Diagnostic) -> DialError, u32); 3] =
+        type Kind = fn(Diagnostic) -> DialError;
+        let kinds: [(Kind, u32); 3] =
             [(DialError::Final, 1), (DialError::Silent, 1), (DialError::Busy, defaults::DIAL_ATTEMPTS_MAX)];
         for (kind, expected) in kinds {
             let attempts = Cell::new(0);

@@ -314,7 +314,7 @@ table! {
     "listener: streams of a connection", LISTENER_STREAMS_MAX, "`limits.streams`", "h2 and quic";
     "listener: concurrent handshakes", LISTENER_HANDSHAKES_MAX, "`limits.handshakes`", "at the limit, a new one closes the oldest idle one";
     "listener: timeout of a connection to its service", SERVICE_CONNECT_TIMEOUT, "fixed", "the service is on this machine or its network";
-    "peer: clients of its local port", LISTENER_CONNECTIONS_MAX, "the peer's `limits.connections`", "on every transport; further clients are reset";
+    "peer: clients of its local port", LISTENER_CONNECTIONS_MAX, "the peer's `limits.connections`", "on every transport; further clients are closed";
     "peer, and a listener's service: connections that are opened at once", DIALS_AT_ONCE, "the peer's `limits.handshakes`; a service: fixed", "further clients wait for their turn";
     "listener: connections that are opened at once to a service on loopback or a Unix socket", LOCAL_DIALS_AT_ONCE, "fixed", "more would only compete for the service's backlog";
     "peer, and a listener's service: attempts for one client", DIAL_ATTEMPTS_MAX, "fixed", "only before the client's first byte is sent";
