@@ -23,6 +23,7 @@ mod replicated;
 mod returning;
 mod revocation;
 mod rotations;
+mod services;
 mod sign;
 mod table;
 mod watchers;
@@ -55,6 +56,7 @@ const BENCHES: &[(&str, Bench)] = &[
     ("returning", returning::main),
     ("revocation", revocation::main),
     ("rotations", rotations::main),
+    ("services", services::main),
     ("sign", sign::main),
     ("table", table::main),
     ("watchers", watchers::main),

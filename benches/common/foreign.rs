@@ -36,6 +36,11 @@ enum Job {
     Dial(SocketAddr),
 }
 
+/// Makes Envoy check its upstream each second, and choose the least busy endpoint.
+const ENVOY_CHECKS: &str =
+    "lb_policy: LEAST_REQUEST, health_checks: [{timeout: 5s, interval: 1s, no_traffic_interval: 1s,
+    unhealthy_threshold: 1, healthy_threshold: 1, tcp_health_check: {}}],";
+
 impl Program {
     pub(crate) const ALL: [Program; 4] = [Program::Nginx, Program::Haproxy, Program::Stunnel, Program::Envoy];
 
@@ -83,7 +88,9 @@ impl Program {
             Program::Nginx => nginx(dir, &place, address, job),
             Program::Haproxy => haproxy(dir, address, job),
             Program::Stunnel => stunnel(dir, address, job),
-            Program::Envoy => envoy(dir, address, job),
+            Program::Envoy => {
+                envoy(dir, address, job, if super::name() == "services" { ENVOY_CHECKS } else { "" })
+            }
         };
         std::fs::write(&file, text)?;
         let program = self.name().to_lowercase();
@@ -161,7 +168,7 @@ fn stunnel(dir: &Path, address: SocketAddr, job: Job) -> String {
     )
 }
 
-fn envoy(dir: &Path, address: SocketAddr, job: Job) -> String {
+fn envoy(dir: &Path, address: SocketAddr, job: Job, checks: &str) -> String {
     let dir = dir.display();
     let typed = |name: &str, fields: &str| {
         format!(
@@ -194,7 +201,7 @@ fn envoy(dir: &Path, address: SocketAddr, job: Job) -> String {
     };
     format!(
         "{{static_resources: {{listeners: [{{{}, filter_chains: [{{{near} filters: [{forward}]}}]}}],
-         clusters: [{{name: x, {far} circuit_breakers: {{thresholds: [{{max_connections: 20000}}]}},
+         clusters: [{{name: x, {far} {checks} circuit_breakers: {{thresholds: [{{max_connections: 20000}}]}},
          load_assignment: {{cluster_name: x, endpoints: [{{lb_endpoints: [{{endpoint: {{{}}}}}]}}]}}}}]}}}}",
         socket(address),
         socket(to)

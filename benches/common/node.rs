@@ -21,6 +21,8 @@ use super::cluster::{self, Cluster};
 
 /// The bytes of all updates that the nodes of this process received.
 pub(crate) static RECEIVED: AtomicU64 = AtomicU64::new(0);
+/// The lists of replicas that they received.
+pub(crate) static LISTS: AtomicU64 = AtomicU64::new(0);
 
 const ATTEMPTS_MAX: u32 = 100;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -118,6 +120,10 @@ impl Node {
                 let enforced = match update.kind {
                     Some(Kind::Delta(delta)) => delta.epoch,
                     Some(Kind::Bundle(bundle)) => bundle.epoch,
+                    Some(Kind::Replicas(_)) => {
+                        LISTS.fetch_add(1, Ordering::Relaxed);
+                        continue;
+                    }
                     _ => continue,
                 };
                 reports.send(v1::WatchReport { enforced, ..Default::default() }).await?;

@@ -129,6 +129,38 @@ tests:
     input_series:
       - series: 'certus_cluster_info{instance="m1:9743",cluster="prod"}'
         values: '1x30'
+      - series: 'certus_manager_alarms{instance="m1:9743", alarm="service_down", severity="critical"}'
+        values: '2x30'
+    alert_rule_test:
+      - alertname: CertusServiceDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              cluster: 'prod'
+            exp_annotations:
+              summary: '2 services of prod have no healthy replica'
+              description: 'certus service list names them (CT-3115).'
+  - interval: 1m
+    input_series:
+      - series: 'certus_cluster_info{instance="m1:9743",cluster="prod"}'
+        values: '1x30'
+      - series: 'certus_manager_alarms{instance="m1:9743", alarm="replica_down", severity="warning"}'
+        values: '2x30'
+    alert_rule_test:
+      - alertname: CertusReplicaDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: 'prod'
+            exp_annotations:
+              summary: '2 services of prod have a replica that is down'
+              description: 'certus service list names them (CT-3117).'
+  - interval: 1m
+    input_series:
+      - series: 'certus_cluster_info{instance="m1:9743",cluster="prod"}'
+        values: '1x30'
       - series: 'certus_cluster_info{instance="n1:9743",cluster="prod"}'
         values: '1x30'
       - series: 'certus_manager_alarms{instance="m1:9743", alarm="route_refused", severity="warning"}'

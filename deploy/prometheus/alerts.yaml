@@ -114,6 +114,22 @@ groups:
         annotations:
           summary: 'Calls on {{ $value }} routes of {{ $labels.cluster }} are refused or fail'
           description: 'certus cluster status names them (CT-3325, CT-3326).'
+      - alert: CertusServiceDown
+        expr: 'max by (cluster) (certus_manager_alarms{alarm="service_down"} * on (job, instance) group_left (cluster) certus_cluster_info) > 0'
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} services of {{ $labels.cluster }} have no healthy replica'
+          description: 'certus service list names them (CT-3115).'
+      - alert: CertusReplicaDown
+        expr: 'max by (cluster) (certus_manager_alarms{alarm="replica_down"} * on (job, instance) group_left (cluster) certus_cluster_info) > 0'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} services of {{ $labels.cluster }} have a replica that is down'
+          description: 'certus service list names them (CT-3117).'
       - alert: CertusRenewalsFail
         expr: 'increase(certus_renewals_total{outcome="failed"}[1h]) > 3 and ignoring (outcome) increase(certus_renewals_total{outcome="ok"}[1h]) == 0'
         labels:

@@ -64,10 +64,11 @@ pub(crate) use kubernetes::{KubernetesCommand, KubernetesInject, KubernetesManag
 pub(crate) use login::{Approve, Login};
 pub(crate) use manager::{AllowReads, Join, ManagerCommand, Remove};
 pub(crate) use node::deliver::Deliver;
+pub(crate) use node::service::ServiceCommand;
 pub(crate) use node::start::{
     AgentCommand, DaemonArgs, ProxyArgs, StartAgent, StartManager, StartWorker, WorkerCommand,
 };
-pub(crate) use node::{Audit, Failures, ListNodes, LocalNode, NodeCommand, RemoveNode, Shadow};
+pub(crate) use node::{Audit, Drain, ListNodes, LocalNode, NodeCommand, OneNode, RemoveNode, Shadow};
 pub(crate) use options::company::{CompleteRoot, RemoveSignature, RequestRoot};
 pub(crate) use options::files::CaSelection;
 pub(crate) use options::keys::{
@@ -172,6 +173,9 @@ pub(crate) enum Command {
     /// Create, list and revoke join tokens, and EAB credentials for ACME clients
     #[command(subcommand, arg_required_else_help = true)]
     Token(TokenCommand),
+    /// List the services of a cluster, and show their replicas and callers
+    #[command(subcommand, arg_required_else_help = true)]
+    Service(ServiceCommand),
     /// Allow, forbid and list the workloads that get SPIFFE certificates from workers
     #[command(subcommand, arg_required_else_help = true)]
     Workload(WorkloadCommand),
@@ -436,6 +440,12 @@ fn usage_error(error: &clap::Error, commands: &[&clap::Command], argv: &[OsStrin
         // clap lists options that were set by the environment as if they were required.
         let usage = GIVEN_BY_ENVIRONMENT.iter().fold(usage, |usage, given| usage.replace(given, ""));
         diagnostic = diagnostic.fact("usage", usage);
+    }
+    let has_value = |pair: &[OsString]| pair[0] == "--service" && pair[1] == unexpected;
+    let has_attached = argv.iter().any(|word| word.as_encoded_bytes().starts_with(b"--service="));
+    if command == "certus token create" && (has_attached || argv.windows(2).any(has_value)) {
+        diagnostic.facts.clear();
+        return diagnostic.hint("--service takes no value, and is for ACME clients; for the replicas of a service: --member-of NAME");
     }
     diagnostic.hint(format!("run `{command} --help`"))
 }

@@ -27,8 +27,8 @@ use certus_pki::Diagnostic;
 
 use crate::args::{
     AgentCommand, AutolockCommand, CaCommand, CaSelection, CertCommand, Cli, ClusterCommand, Command,
-    ConfigCommand, CsrCommand, Failures, JwtCommand, KeyCommand, KubernetesCommand, ManagerCommand,
-    NodeCommand, TokenCommand, WorkerCommand,
+    ConfigCommand, CsrCommand, JwtCommand, KeyCommand, KubernetesCommand, ManagerCommand, NodeCommand,
+    OneNode, TokenCommand, WorkerCommand,
 };
 use crate::input::is_stdio;
 use crate::output::log::{self, ProgramKind};
@@ -107,12 +107,14 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         Command::Node(NodeCommand::List(list)) => node::list::run(context, list).await,
         Command::Node(NodeCommand::Info { id }) => node::info::run(context, &id).await,
         Command::Node(NodeCommand::Remove(remove)) => node::remove::run(context, remove).await,
-        Command::Node(NodeCommand::Failures(Failures { id: Some(id), .. })) => {
+        Command::Node(NodeCommand::Failures(OneNode { id: Some(id), .. })) => {
             node::failures::run(context, &id).await
         }
-        Command::Node(NodeCommand::Failures(Failures { node, .. })) => {
+        Command::Node(NodeCommand::Failures(OneNode { node, .. })) => {
             node::connections::failures(context, node).await
         }
+        Command::Node(NodeCommand::Drain(drain)) => node::drain::drain(context, &drain).await,
+        Command::Node(NodeCommand::Undrain(node)) => node::drain::undrain(context, &node).await,
         Command::Node(NodeCommand::Audit(audit)) => node::audit::run(context, &audit),
         Command::Node(NodeCommand::Connections(node)) => node::connections::connections(context, node).await,
         Command::Node(NodeCommand::Strict(node)) => node::connections::strict(context, node).await,
@@ -155,6 +157,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         Command::Csr(CsrCommand::Create(create)) => csr::create::run(context, create).await,
         Command::Csr(CsrCommand::Info(info)) => csr::info::run(context, info).await,
         Command::Acme(command) => acme::run(context, command).await,
+        Command::Service(command) => node::service::run(context, command).await,
         Command::Workload(command) => workload::run(context, command).await,
         Command::Admit(command) => admit::run(context, command).await,
         Command::Block(command) => admit::block::run(context, command).await,

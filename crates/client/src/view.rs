@@ -14,6 +14,7 @@ pub mod node;
 pub mod node_state;
 pub mod reach;
 pub mod records;
+pub mod replicas;
 pub mod restore;
 pub mod selection;
 pub mod steps;

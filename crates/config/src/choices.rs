@@ -3,7 +3,7 @@
 //! The reader, the schema and `config info` use the same tables.
 
 use certus_node::programs::Format;
-use certus_node::{CloseNotify, E2e, OnStale, Transport};
+use certus_node::{Balance, CloseNotify, E2e, OnStale, Transport};
 use certus_pki::{KeyType, OnOutdated};
 use certus_tls::Versions;
 
@@ -14,6 +14,8 @@ pub(super) const TRANSPORTS: [(&str, Transport); 5] = [
     ("quic", Transport::Quic),
     ("postgres", Transport::Postgres),
 ];
+pub(super) const BALANCES: [(&str, Balance); 2] =
+    [("first", Balance::First), ("least-connections", Balance::LeastConnections)];
 pub(super) const CRL_OUTDATED: [(&str, OnOutdated); 2] =
     [("refuse", OnOutdated::Refuse), ("accept", OnOutdated::Accept)];
 pub(super) const E2E: [(&str, E2e); 2] = [("auto", E2e::Auto), ("never", E2e::Never)];

@@ -19,7 +19,7 @@ use serde_json::Value;
 use serde_saphyr::Spanned;
 
 use super::choices::{
-    ACME_CHALLENGES, BEARER_ALGORITHMS, CLOSE_NOTIFY, CRL_OUTDATED, E2E, ON_STALE, TRANSPORTS,
+    ACME_CHALLENGES, BALANCES, BEARER_ALGORITHMS, CLOSE_NOTIFY, CRL_OUTDATED, E2E, ON_STALE, TRANSPORTS,
 };
 use super::doc::Doc;
 use super::value::{Hidden, Text, Tree};
@@ -398,11 +398,17 @@ sections! {
     /// An item of `listeners`.
     "listener" RawListener, shown as ShownListener {
         /// name in logs and metrics
-        name: Option<Text> = "`TRANSPORT-PORT`, made unique", text;
+        name: Option<Text> = "the service, or `TRANSPORT-PORT`; made unique", text;
+        /// the service of which this listener is a replica; the worker must be a member
+        service: Option<Text> = "none", text;
         /// `tcp`, `h2`, `ws` or `quic`; `postgres` for clients of PostgreSQL
-        transport: Text = "", || one_of(&TRANSPORTS);
+        transport: Option<Text> = "with `service` h2, else required", || one_of(&TRANSPORTS);
         /// HOST:PORT to listen on; a name means all its addresses on this machine, and PORT alone means `0.0.0.0`
         address: Text = "", number;
+        /// HOST or HOST:PORT at which the callers of `service` reach this listener
+        advertise: Option<Text> = "`address`; for all addresses, the one that leads to the managers", text;
+        /// checks of the service; the listener refuses calls while they fail, or while the node is drained
+        health: Option<RawHealth> = "with `service` a TCP check, else none", || section("health");
         /// the service, HOST:PORT or `unix:/path`; without one, callers can connect but reach nothing
         forward: Option<Text> = "none", number;
         /// IP address from which the service is called, so that it can tell listeners apart
@@ -425,6 +431,14 @@ sections! {
         path: Option<Text> = code(WS_PATH), text;
         /// limits of this listener, which override the top-level ones
         limits: Option<RawLimits> = "the top-level value", || section("limits");
+    }
+
+    /// `health` of a listener.
+    "health" RawHealth, shown as ShownHealth {
+        /// path of an HTTP/1.1 request, whose status must be 2xx or 3xx
+        http: Option<Text> = "none: the service must accept a connection", text;
+        /// pause between two checks, or `off` for a service that must get no empty connections
+        interval: Option<Text> = code(certus_node::HealthSpec::INTERVAL), text;
     }
 
     /// `bearer` of a listener: JSON Web Tokens, which `certus jwt create` and identity providers make.
@@ -477,14 +491,18 @@ sections! {
     /// An item of `peers`.
     "peer" RawPeer, shown as ShownPeer {
         /// name in logs and metrics
-        name: Option<Text> = "`TRANSPORT-PORT`, made unique", text;
+        name: Option<Text> = "the service, or `TRANSPORT-PORT`; made unique", text;
+        /// the service to call; any member of it is accepted
+        service: Option<Text> = "none", text;
         /// the peer's identity: a SPIFFE ID, an agent's id of 64 hexadecimal digits (`agent:` before them is
         /// optional), or `by-name` for a server that is not Certus
-        id: Text = "", text;
+        id: Option<Text> = "required without `service`", text;
         /// the transport of the other node's listener; `postgres` for a server of PostgreSQL
-        transport: Text = "", || one_of(&TRANSPORTS);
-        /// HOST:PORT of that listener; if a name has several addresses, the first that answers is used
-        address: Text = "", text;
+        transport: Option<Text> = "with `service` that of each replica, else required", || one_of(&TRANSPORTS);
+        /// HOST:PORT of that listener, or a list with that of each replica; a name may have several addresses
+        address: Option<Tree> = "with `service` from the managers, else required", || one_or_more(&text());
+        /// which replica gets a connection: `first` that works, or the one with the `least-connections`
+        balance: Option<Text> = "with `service` least-connections, else first", || one_of(&BALANCES);
         /// local HOST:PORT or `unix:/path`, whose plaintext connections are forwarded to the peer; PORT alone means
         /// `127.0.0.1`. Without it the node only keeps a connection open
         listen: Option<Text> = "none", number;

@@ -30,6 +30,7 @@ use std::path::{Path, PathBuf};
 use certus_node::crl_file::CrlFileSpec;
 use certus_node::programs::{Plan, ProgramSpec};
 use certus_node::{ListenerSpec, PeerSpec, TlsSpec, Transport};
+use certus_pki::ServiceName;
 use certus_pki::{Diagnostic, NodeId, error_code};
 use certus_sources::ct_watch::CtWatchSpec;
 use zeroize::Zeroizing;
@@ -224,18 +225,23 @@ impl Reader<'_> {
         let data_dir = agent.and_then(|agent| agent.data_dir.as_ref()).or(raw.data_dir.as_ref());
         let agent_name = agent.and_then(|agent| agent.id.as_ref()).filter(|name| name.value != "auto");
 
-        let listeners = raw.listeners.iter().flatten().map(|raw| self.listener(&raw.value, &base));
+        let listeners = raw.listeners.iter().flatten().map(|raw| self.listener(raw, &base));
         let mut listeners = listeners.collect::<Result<Vec<_>, _>>()?;
         let given = raw.listeners.iter().flatten().map(|raw| raw.value.name.as_ref());
-        let named =
-            listeners.iter_mut().map(|spec| Named::new(&mut spec.name, spec.transport, &spec.address));
+        let named = listeners
+            .iter_mut()
+            .map(|spec| Named::new(&mut spec.name, spec.service.clone(), spec.transport, &spec.address));
         self.set_names("listener", given, named.collect())?;
-        let peers = raw.peers.iter().flatten().map(|raw| self.peer(&raw.value, &base));
+        let peers = raw.peers.iter().flatten().map(|raw| self.peer(raw, &base));
         let mut peers = peers.collect::<Result<Vec<_>, _>>()?;
         let given = raw.peers.iter().flatten().map(|raw| raw.value.name.as_ref());
-        let named = peers.iter_mut().map(|spec| Named::new(&mut spec.name, spec.transport, &spec.address));
+        let named = peers.iter_mut().map(|spec| {
+            let service = spec.service().cloned();
+            Named::new(&mut spec.name, service, spec.transport, &spec.address)
+        });
         self.set_names("peer", given, named.collect())?;
 
+        self.check_service_limits(&listeners, &peers)?;
         self.check_addresses(raw, &listeners, &peers)?;
         sections::vault::drop_unused_roots(&mut tls, &mut listeners, &mut peers);
         let (crl, crl_references) = self.crls(raw, &base, &mut listeners, &mut peers)?;
@@ -293,7 +299,7 @@ impl Reader<'_> {
         }
         let mut numbers = HashMap::new();
         for named in named.into_iter().filter(|named| named.name.is_empty()) {
-            let first = format!("{}-{}", named.transport, named.port);
+            let first = named.default;
             let numbered =
                 numbers.entry(first.clone()).or_insert(2_u64..).map(|number| format!("{first}-{number}"));
             let free = std::iter::once(first.clone()).chain(numbered).find(|name| used.insert(name.clone()));
@@ -303,17 +309,24 @@ impl Reader<'_> {
     }
 }
 
-/// The name of a listener or peer, with the transport and port that form its default name.
+/// The name of a listener or peer, and its default.
 struct Named<'a> {
     name: &'a mut String,
-    transport: Transport,
-    port: String,
+    default: String,
 }
 
 impl<'a> Named<'a> {
-    fn new(name: &'a mut String, transport: Transport, address: &str) -> Named<'a> {
-        let port = address.rsplit_once(':').map_or("", |(_, port)| port).to_owned();
-        Named { name, transport, port }
+    fn new(
+        name: &'a mut String,
+        service: Option<ServiceName>,
+        transport: Transport,
+        address: &str,
+    ) -> Named<'a> {
+        let port = address.rsplit_once(':').map_or("", |(_, port)| port);
+        Named {
+            name,
+            default: service.map_or_else(|| format!("{transport}-{port}"), |name| name.to_string()),
+        }
     }
 }
 
@@ -327,9 +340,12 @@ impl RawConfig {
         if self.worker_key().is_some() {
             return NodeKind::Worker;
         }
-        let is_spiffe = |text: &str| text.starts_with("spiffe:");
+        let is_spiffe = |text: &str| text.starts_with("spiffe:") || text.starts_with(ServiceName::PREFIX);
         let names_spiffe =
-            self.peers.iter().flatten().any(|peer| is_spiffe(&peer.value.id.value))
+            self.peers
+                .iter()
+                .flatten()
+                .any(|peer| peer.value.id.as_ref().is_some_and(|id| is_spiffe(&id.value)))
                 || self.listeners.iter().flatten().any(|listener| {
                     listener.value.allow.as_ref().is_some_and(|tree| tree.value.any(&is_spiffe))
                 });
@@ -344,6 +360,8 @@ impl RawConfig {
             ("manager", self.manager.as_ref()),
             ("managers", self.managers.iter().flatten().next()),
             ("workloads", self.workloads.iter().flatten().next().map(|workload| &workload.id)),
+            ("service", self.listeners.iter().flatten().find_map(|listener| listener.value.service.as_ref())),
+            ("service", self.peers.iter().flatten().find_map(|peer| peer.value.service.as_ref())),
             ("token_file", self.token_file.as_ref()),
             ("revocation_stale_after", self.revocation_stale_after.as_ref()),
             ("on_revocation_stale", self.on_revocation_stale.as_ref()),

@@ -189,7 +189,7 @@ impl Reader<'_> {
     }
 
     /// Records a file that the node opens when it starts.
-    pub(super) fn needs(&self, key: &'static str, raw: &Text, path: &Path, is_secret: bool) {
+    pub(super) fn needs<T>(&self, key: &'static str, raw: &Spanned<T>, path: &Path, is_secret: bool) {
         self.record(key, raw, path, if is_secret { FileContent::Key } else { FileContent::Public });
     }
 
@@ -207,7 +207,7 @@ impl Reader<'_> {
         Ok(path)
     }
 
-    fn record(&self, key: &'static str, raw: &Text, path: &Path, content: FileContent) {
+    fn record<T>(&self, key: &'static str, raw: &Spanned<T>, path: &Path, content: FileContent) {
         let file = NeededFile { key, line: raw.referenced.line(), path: path.to_owned(), content };
         let mut files = self.files.borrow_mut();
         // A top-level section is read once for each listener and peer.
@@ -349,7 +349,7 @@ fn has_credentials(text: &str) -> bool {
 }
 
 /// Returns a value for an error message: truncated, or hidden if it may be a secret.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     /// More text does not help to find the error.
     const CHARS_MAX: usize = 60;
     if may_hold_secret(text) {

@@ -127,8 +127,9 @@ impl Reader<'_> {
         crls: Vec<CrlReference>,
     ) -> Result<References, Diagnostic> {
         let bearer_files = raw.peers.iter().flatten().zip(peers).filter_map(|(raw, spec)| {
-            let named = raw.value.bearer_file.as_ref().unwrap_or(&raw.value.address);
-            Some((spec.bearer_file.clone()?, named.referenced.line()))
+            let of_url = || raw.value.address.as_ref().map(|address| address.referenced.line());
+            let line = raw.value.bearer_file.as_ref().map(|file| file.referenced.line()).or_else(of_url)?;
+            Some((spec.bearer_file.clone()?, line))
         });
         let bearer_files = bearer_files.collect();
         let bearer_keys = raw.listeners.iter().flatten().zip(listeners).filter_map(|(raw, spec)| {

@@ -11,6 +11,7 @@ pub(crate) mod material;
 pub(crate) mod peer_url;
 pub(crate) mod proxy;
 pub(crate) mod publish;
+mod services;
 pub(crate) mod stale;
 pub(crate) mod tls;
 pub(crate) mod vault;

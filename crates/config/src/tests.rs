@@ -8,6 +8,7 @@ mod mesh;
 mod mutated;
 mod schema;
 mod sections;
+mod services;
 mod shown;
 mod unverified;
 

@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 
 mod acme;
 mod connections;
+mod drain;
 mod ports;
 mod renew;
 mod shadow;
@@ -35,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use acme::acme;
 pub use connections::{Seen, seen};
+pub(crate) use drain::drain;
 pub use ports::AdminPorts;
 pub use renew::renewal_answer;
 pub(crate) use renew::{renew, request_renewal};
@@ -303,6 +305,11 @@ fn is_warning(reason: &Diagnostic) -> bool {
         error_code::BAD_CRL,
     ]
     .contains(&reason.code)
+}
+
+/// Returns true if `reason` only says that a listener refuses calls. A pod's service starts after its worker.
+fn is_of_service(reason: &Diagnostic) -> bool {
+    [error_code::BACKEND, error_code::DRAINED].contains(&reason.code)
 }
 
 fn metrics_text(admin: &Admin) -> Response {

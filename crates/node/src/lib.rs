@@ -108,8 +108,8 @@ pub use proxy::{
 pub use report::audit::AUDIT_FILES;
 #[cfg(feature = "cluster")]
 pub use spec::{
-    Backend, CloseNotify, E2e, ListenerSpec, Mtls, OnStale, PeerId, PeerSpec, ProxyProtocol, SocketAccess,
-    Staleness, Times, TlsSpec, Transport, WS_PATH,
+    Backend, Balance, CloseNotify, E2e, HealthSpec, ListenerSpec, Mtls, OnStale, PeerId, PeerSpec,
+    ProxyProtocol, SocketAccess, Staleness, Times, TlsSpec, Transport, WS_PATH,
 };
 #[cfg(feature = "cluster")]
 pub use takeover::Succession;

@@ -11,4 +11,5 @@ pub(crate) mod kept_file;
 pub(crate) mod readmission;
 pub(crate) mod recovery;
 pub(crate) mod renew;
+pub(crate) mod services;
 pub(crate) mod watch;

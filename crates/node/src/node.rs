@@ -211,12 +211,17 @@ impl Node {
         let shown_state = state.clone();
         let credential_store = self.credential_store.clone();
         let issuing_store = self.credential_store.clone();
+        let proxy = Arc::downgrade(&self.proxy);
         Admin {
             reasons: Arc::new(move || {
                 let unsaved = state.as_ref().map(|state| state.borrow().clone()).unwrap_or_default();
                 let unsaved = unsaved.unsaved_certificate.into_iter().chain(unsaved.unsaved_trust);
                 let warnings = unsaved.chain(issuing_store.warnings());
-                reasons(&credentials, state.as_ref()).into_iter().chain(warnings).collect()
+                // A reload holds the proxy only for a moment.
+                let offers = proxy.upgrade().and_then(|proxy| Some(proxy.try_read().ok()?.offers()));
+                let down = offers.into_iter().flatten();
+                let down = down.filter_map(|offer| Some(offer.down?.why.fact("listener", offer.spec.name)));
+                reasons(&credentials, state.as_ref()).into_iter().chain(down).chain(warnings).collect()
             }),
             metrics: Arc::new(exported),
             refresh: Arc::new(move || {
@@ -339,6 +344,7 @@ impl Startup {
         let Some(dir) = node.dir.clone() else { return Ok(node) };
         let mut router = admin::router(shown).merge(admin::seen(seen));
         router = router.merge(admin::candidate(node.config_handle.clone()));
+        router = router.merge(admin::drain(&Arc::downgrade(&node.proxy)));
         router = router.merge(admin::acme(node.credential_store.clone()));
         if let Some(member) = &node.member {
             router = router.merge(admin::renew(member.events.clone(), node.credentials.clone()));

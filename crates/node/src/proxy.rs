@@ -7,6 +7,7 @@
 mod bearer;
 mod dial_queue;
 mod dialer;
+pub(crate) mod directory;
 mod listener;
 mod stream;
 

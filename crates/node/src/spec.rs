@@ -1,7 +1,9 @@
 //! The checked options of nodes, listeners and peers.
 
+mod replicas;
 mod staleness;
 
+pub use replicas::{Balance, HealthSpec};
 pub use staleness::{OnStale, Staleness};
 
 use std::fmt;
@@ -9,7 +11,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use certus_pki::csr_policy::NamePattern;
-use certus_pki::{AcceptPolicy, AgentId, Allow, ClusterName, KeyPolicy, Lifetime, San, SpiffeId, UnixTime};
+use certus_pki::{
+    AcceptPolicy, AgentId, Allow, ClusterName, KeyPolicy, Lifetime, San, ServiceName, SpiffeId, UnixTime,
+};
 use certus_tls::{Action, Lifecycle, Versions};
 use zeroize::Zeroizing;
 
@@ -37,6 +41,9 @@ pub enum Transport {
 impl Transport {
     /// Every transport for any service.
     pub const ALL: [Transport; 4] = [Transport::Tcp, Transport::H2, Transport::Ws, Transport::Quic];
+
+    /// The default of services, because a new connection costs it least.
+    pub const OF_SERVICES: Transport = Transport::H2;
 
     /// Returns the value of the configuration key `transport`.
     pub const fn as_str(self) -> &'static str {
@@ -216,6 +223,12 @@ pub struct ListenerSpec {
     pub transport: Transport,
     /// `host:port` to listen on; port 0 is any free port.
     pub address: String,
+    /// The service of the cluster of which this listener is a replica. It needs `health`.
+    pub service: Option<ServiceName>,
+    /// `host:port` at which the callers of `service` reach it. Default: its own address.
+    pub advertise: Option<String>,
+    /// How it checks its service. With this it refuses calls while that is down, or while the node is drained.
+    pub health: Option<HealthSpec>,
     /// The service. Without one, clients can only keep a link.
     pub forward: Option<Backend>,
     /// The source address of the connections to the service.
@@ -264,6 +277,12 @@ impl ListenerSpec {
         ))
     }
 
+    /// Returns this listener as a replica of `service`, with the default check.
+    #[must_use]
+    pub fn replica_of(self, service: ServiceName) -> ListenerSpec {
+        ListenerSpec { service: Some(service), health: Some(HealthSpec::default()), ..self }
+    }
+
     /// Creates a listener for a node of a cluster: mutual TLS over `transport`, for the clients of `allow`.
     pub fn new(
         name: impl Into<String>,
@@ -276,6 +295,9 @@ impl ListenerSpec {
             name: name.into(),
             transport,
             address: address.into(),
+            service: None,
+            advertise: None,
+            health: None,
             forward: Some(forward),
             forward_from: None,
             alpn: Vec::new(),
@@ -305,6 +327,8 @@ pub enum PeerId {
     Agent(AgentId),
     /// Another server: its trusted certificate must be for the name that was dialed.
     ByName,
+    /// Any member of a service of the cluster.
+    Service(ServiceName),
 }
 
 impl PeerId {
@@ -318,6 +342,7 @@ impl fmt::Display for PeerId {
             PeerId::Spiffe(id) => write!(f, "{id}"),
             PeerId::Agent(id) => write!(f, "{id}"),
             PeerId::ByName => f.write_str(PeerId::BY_NAME),
+            PeerId::Service(name) => write!(f, "{}{name}", ServiceName::PREFIX),
         }
     }
 }
@@ -349,8 +374,13 @@ pub struct PeerSpec {
     pub id: PeerId,
     /// The transport.
     pub transport: Transport,
-    /// `host:port` of the other node's listener.
+    /// True if each replica from the managers is called over the transport that it announces, whatever `transport` says.
+    pub follows_transport: bool,
+    /// `host:port` of the other node's listener, or of several replicas with commas between them. Empty for a
+    /// [`PeerId::Service`] whose replicas come from the managers.
     pub address: String,
+    /// How a replica is chosen.
+    pub balance: Balance,
     /// `host:port` of the local port, or `unix:PATH`. It accepts plaintext, so a port should be on loopback. Without one,
     /// the node only keeps a link to the peer.
     pub listen: Option<String>,
@@ -397,6 +427,24 @@ impl fmt::Debug for PeerSpec {
 }
 
 impl PeerSpec {
+    /// Returns each `host:port` in `address`.
+    pub fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.address.split(',').map(str::trim)
+    }
+
+    /// Returns the service, if its replicas come from the managers.
+    pub fn discovered(&self) -> Option<&ServiceName> {
+        self.service().filter(|_| self.address.is_empty())
+    }
+
+    /// Returns the service whose members it accepts.
+    pub fn service(&self) -> Option<&ServiceName> {
+        match &self.id {
+            PeerId::Service(name) => Some(name),
+            _ => None,
+        }
+    }
+
     /// Returns the path of the local port, if that is a Unix socket.
     pub fn socket(&self) -> Option<&Path> {
         self.listen.as_ref()?.strip_prefix("unix:").map(Path::new)
@@ -418,12 +466,31 @@ impl PeerSpec {
         address: impl Into<String>,
         listen: impl Into<String>,
     ) -> PeerSpec {
+        PeerSpec::to(name.into(), PeerId::Spiffe(id), transport, address.into(), listen.into())
+    }
+
+    /// Creates a peer for a worker: from a local port to the replicas of `service` that the managers name.
+    pub fn of_service(service: ServiceName, listen: impl Into<String>) -> PeerSpec {
+        let name = service.to_string();
+        let peer = PeerSpec::to(
+            name,
+            PeerId::Service(service),
+            Transport::OF_SERVICES,
+            String::new(),
+            listen.into(),
+        );
+        PeerSpec { follows_transport: true, balance: Balance::LeastConnections, ..peer }
+    }
+
+    fn to(name: String, id: PeerId, transport: Transport, address: String, listen: String) -> PeerSpec {
         PeerSpec {
-            name: name.into(),
-            id: PeerId::Spiffe(id),
+            name,
+            id,
             transport,
-            address: address.into(),
-            listen: Some(listen.into()),
+            follows_transport: false,
+            address,
+            balance: Balance::First,
+            listen: Some(listen),
             socket_access: SocketAccess::default(),
             alpn: None,
             connections_max: certus_pki::defaults::LISTENER_CONNECTIONS_MAX,

@@ -5,4 +5,5 @@ pub mod alt_name;
 pub mod host_port;
 pub mod name;
 pub(crate) mod node_subject;
+pub(crate) mod service;
 pub mod subject;

@@ -5,6 +5,7 @@ mod auth_layer;
 pub mod authorise;
 mod bootstrap;
 mod cluster;
+mod directory;
 mod endings;
 mod enforcement;
 mod listen;

@@ -38,6 +38,7 @@ use crate::root::offline::OfflineRoot;
 use crate::root::rotation::RootRotator;
 use crate::state::contact::Contact;
 use crate::state::copies::Copies;
+use crate::state::directory::Directory;
 use crate::state::fan_out::FanOut;
 use crate::state::group::Managers;
 use crate::state::older_data::OlderData;
@@ -67,6 +68,7 @@ pub(crate) struct ManagerContext {
     pub(crate) older_data: OlderData,
     pub(crate) presence: Arc<Presence>,
     pub(crate) reports: Reports,
+    pub(crate) directory: Arc<Directory>,
     pub(crate) fan_out: FanOut,
     /// Paces the handshakes of the API, and the calls of nodes.
     pub(crate) pacer: Pacer,

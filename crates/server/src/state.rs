@@ -10,6 +10,7 @@ mod changes;
 pub(crate) mod company;
 pub(crate) mod contact;
 pub(crate) mod copies;
+pub(crate) mod directory;
 pub(crate) mod fan_out;
 pub(crate) mod features;
 pub(crate) mod forward;

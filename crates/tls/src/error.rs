@@ -43,6 +43,9 @@ pub enum HandshakeError {
     /// The peer accepts no connections now.
     #[error("the peer accepts no more connections now")]
     Busy,
+    /// The peer answered with the alert `user_canceled`, as a replica does that must get no calls.
+    #[error("the peer declines connections: its service is down, or it is drained")]
+    Declined,
     /// The handshake took longer than [`defaults::HANDSHAKE_TIMEOUT`].
     #[error("the TLS handshake did not finish within {} s", defaults::HANDSHAKE_TIMEOUT.secs())]
     Timeout,
@@ -73,7 +76,10 @@ impl HandshakeError {
             HandshakeError::PeerRejectedUs { .. } => "peer_rejected_us",
             HandshakeError::Tls { .. } | HandshakeError::NoProtocol { .. } => "tls",
             HandshakeError::Timeout => "timeout",
-            HandshakeError::Io { .. } | HandshakeError::Busy | HandshakeError::AcmeValidation => "io",
+            HandshakeError::Io { .. }
+            | HandshakeError::Busy
+            | HandshakeError::Declined
+            | HandshakeError::AcmeValidation => "io",
             HandshakeError::NoIdentity => "no_identity_here",
             HandshakeError::NotPinned(_) => "not_pinned",
         }
@@ -117,6 +123,9 @@ impl HandshakeError {
         if alert == AlertDescription::NoApplicationProtocol {
             let (expected, came) = ("one that we offered", "none: the alert no_application_protocol");
             return HandshakeError::NoProtocol { expected: expected.to_owned(), came: came.to_owned() };
+        }
+        if alert == AlertDescription::UserCanceled {
+            return HandshakeError::Declined;
         }
         match MEANINGS.iter().find(|(known, ..)| *known == alert) {
             Some((_, alert, meaning)) => HandshakeError::PeerRejectedUs { alert, meaning },
@@ -206,6 +215,8 @@ impl Explain for HandshakeError {
             }
             HandshakeError::Busy => Diagnostic::new(error_code::TOO_MANY_CONNECTIONS, self.to_string())
                 .hint("it has reached `limits.connections` or is shutting down; see its log"),
+            HandshakeError::Declined => Diagnostic::new(error_code::BACKEND, self.to_string())
+                .hint("see the peer's log for the reason"),
             HandshakeError::Timeout => Diagnostic::new(error_code::HANDSHAKE_TIMEOUT, self.to_string()).hint(
                 "the server there hangs, is overloaded or does not speak TLS, or a firewall drops packets",
             ),

@@ -5,6 +5,7 @@
 
 mod bundle;
 mod convert;
+pub mod directory;
 pub mod lists;
 pub mod rpc;
 pub mod status;

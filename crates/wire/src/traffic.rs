@@ -41,8 +41,9 @@ pub fn bound(traffic: &mut v1::Traffic, bytes_max: usize) {
         endpoint
             .settings
             .iter_mut()
-            .flat_map(|one| [&mut one.path, &mut one.server_name])
+            .flat_map(|one| [&mut one.path, &mut one.server_name, &mut one.service])
             .for_each(bound_text);
+        endpoint.settings.iter_mut().flat_map(|one| &mut one.down).for_each(bound_explanation);
         // A shortened condition would give wrong answers, so it is left out.
         if endpoint.encoded_len() > room / 2 {
             endpoint.allow = None;

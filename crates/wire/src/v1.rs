@@ -459,6 +459,9 @@ pub struct WatchReport {
     /// The version of the node, in its first report. 0.1.0 sends none.
     #[prost(string, tag = "11")]
     pub version: ::prost::alloc::string::String,
+    /// After the first report, and after each change.
+    #[prost(message, optional, tag = "12")]
+    pub services: ::core::option::Option<NodeServices>,
 }
 /// Where a node's enforcement of its trust is incomplete.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -519,7 +522,7 @@ pub struct WatchUpdate {
     /// In a heartbeat: the new `heard_at` of the node's journal.
     #[prost(int64, optional, tag = "11")]
     pub complete_at: ::core::option::Option<i64>,
-    #[prost(oneof = "watch_update::Kind", tags = "1, 2, 3, 4, 7, 9, 10")]
+    #[prost(oneof = "watch_update::Kind", tags = "1, 2, 3, 4, 7, 9, 10, 12, 13")]
     pub kind: ::core::option::Option<watch_update::Kind>,
 }
 /// Nested message and enum types in `WatchUpdate`.
@@ -546,6 +549,12 @@ pub mod watch_update {
         /// New entries and receipts. It precedes the delta of its revision.
         #[prost(message, tag = "10")]
         Journal(super::Journal),
+        /// The replicas of a service that the worker calls: after its report, and after each change.
+        #[prost(message, tag = "12")]
+        Replicas(super::ReplicaList),
+        /// An operator's command.
+        #[prost(message, tag = "13")]
+        Drain(super::DrainRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -678,6 +687,11 @@ pub struct ClusterStatus {
     /// The revocations that the CRLs of removed managers lack.
     #[prost(message, repeated, tag = "117")]
     pub unlisted: ::prost::alloc::vec::Vec<UnlistedRevocations>,
+    /// The number of services in the directory, and the first of those that lack a replica.
+    #[prost(uint32, tag = "118")]
+    pub service_count: u32,
+    #[prost(message, repeated, tag = "119")]
+    pub degraded_services: ::prost::alloc::vec::Vec<ServiceState>,
 }
 /// True for each list of a ClusterStatus that has reached its limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2751,7 +2765,7 @@ pub struct Endpoint {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub transport: ::prost::alloc::string::String,
-    /// Where the listener listens, or what the peer entry dials.
+    /// Where the listener listens, or what the peer entry dials. Empty if the directory has its addresses.
     #[prost(string, tag = "4")]
     pub address: ::prost::alloc::string::String,
     /// The party that a peer entry expects.
@@ -2773,7 +2787,7 @@ pub struct Endpoint {
     pub settings: ::core::option::Option<EndpointSettings>,
 }
 /// The other settings of a listener or peer entry that decide whether a call succeeds.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EndpointSettings {
     /// When these settings, and those of the Endpoint, came into force.
     #[prost(int64, tag = "1")]
@@ -2811,6 +2825,11 @@ pub struct EndpointSettings {
     pub server_name: ::prost::alloc::string::String,
     #[prost(bool, tag = "14")]
     pub has_intermediary: bool,
+    /// Listeners: the service of which it is a replica, and why it refuses calls.
+    #[prost(string, tag = "15")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "16")]
+    pub down: ::core::option::Option<Explanation>,
 }
 /// A condition of `allow`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3886,6 +3905,122 @@ pub struct GiveWayReply {
     #[prost(int64, tag = "5")]
     pub started_at: i64,
 }
+/// The services that one worker offers and calls. The directory is only a hint, and is in no log.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeServices {
+    #[prost(message, repeated, tag = "1")]
+    pub offered: ::prost::alloc::vec::Vec<Replica>,
+    #[prost(string, repeated, tag = "2")]
+    pub called: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The other fields are set by the worker's manager. With only this one, the worker has no services any more.
+    #[prost(string, tag = "3")]
+    pub node: ::prost::alloc::string::String,
+    /// The services in its certificate.
+    #[prost(string, repeated, tag = "4")]
+    pub member_of: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When its stream began and ended.
+    #[prost(int64, tag = "5")]
+    pub since: i64,
+    #[prost(int64, optional, tag = "6")]
+    pub left_at: ::core::option::Option<i64>,
+}
+/// A listener that checks its service.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Replica {
+    /// Empty if it has only `health`.
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    /// Where callers reach it. The manager replaces an unspecified IP address.
+    #[prost(string, tag = "3")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub transport: ::prost::alloc::string::String,
+    /// The path of a WebSocket.
+    #[prost(string, tag = "5")]
+    pub path: ::prost::alloc::string::String,
+    /// Why it refuses calls, and since when. Callers get only the code.
+    #[prost(message, optional, tag = "6")]
+    pub down: ::core::option::Option<Explanation>,
+    #[prost(int64, tag = "7")]
+    pub down_since: i64,
+    /// Its open connections and streams.
+    #[prost(uint32, tag = "8")]
+    pub connections: u32,
+    /// When its worker's stream ended. A caller sets it for a replica that its manager lists no longer.
+    #[prost(int64, optional, tag = "9")]
+    pub left_at: ::core::option::Option<i64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplicaList {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub replicas: ::prost::alloc::vec::Vec<Replica>,
+}
+/// The file in which a worker keeps the replicas of the services that it calls.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplicaLists {
+    #[prost(message, repeated, tag = "1")]
+    pub lists: ::prost::alloc::vec::Vec<ReplicaList>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FollowDirectoryRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DirectoryChanges {
+    #[prost(message, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeServices>,
+}
+/// With a service or a node, the reply has all their replicas. Otherwise it has only the first that are not up.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListServicesRequest {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    /// An id or an identity.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServiceList {
+    #[prost(message, repeated, tag = "1")]
+    pub services: ::prost::alloc::vec::Vec<ServiceState>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServiceState {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The number of replicas that accept calls, and of all.
+    #[prost(uint32, tag = "2")]
+    pub up: u32,
+    #[prost(uint32, tag = "3")]
+    pub total: u32,
+    #[prost(message, repeated, tag = "4")]
+    pub replicas: ::prost::alloc::vec::Vec<Replica>,
+    /// The services of the connected workers that call it; the id of a worker without one.
+    #[prost(message, optional, tag = "5")]
+    pub callers: ::core::option::Option<Names>,
+    /// For a service without replicas: those with a similar name.
+    #[prost(string, repeated, tag = "6")]
+    pub similar: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainRequest {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// True if the worker must refuse calls of its services, false if it must accept them again.
+    #[prost(bool, tag = "2")]
+    pub drained: bool,
+    /// A drained worker also closes each open connection once it is idle.
+    #[prost(bool, tag = "3")]
+    pub close_idle: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainReply {
+    /// False if the worker is not connected.
+    #[prost(bool, tag = "1")]
+    pub is_sent: bool,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum CertOrder {
@@ -4614,6 +4749,20 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::BlockList> {
             self.0.unary("/certus.v1.Cluster/ListBlocks", request.into_request())
         }
+        /// The services in the directory, with their replicas and callers.
+        pub fn list_services(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListServicesRequest>,
+        ) -> rpc::Reply<'_, super::ServiceList> {
+            self.0.unary("/certus.v1.Cluster/ListServices", request.into_request())
+        }
+        /// Tells a connected worker to refuse calls of its services, or to accept them again.
+        pub fn drain(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DrainRequest>,
+        ) -> rpc::Reply<'_, super::DrainReply> {
+            self.0.unary("/certus.v1.Cluster/Drain", request.into_request())
+        }
     }
 }
 pub mod cluster_server {
@@ -4849,6 +4998,16 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::ListRequest>,
         ) -> Result<tonic::Response<super::BlockList>, tonic::Status>;
+        /// The services in the directory, with their replicas and callers.
+        async fn list_services(
+            &self,
+            request: tonic::Request<super::ListServicesRequest>,
+        ) -> Result<tonic::Response<super::ServiceList>, tonic::Status>;
+        /// Tells a connected worker to refuse calls of its services, or to accept them again.
+        async fn drain(
+            &self,
+            request: tonic::Request<super::DrainRequest>,
+        ) -> Result<tonic::Response<super::DrainReply>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct ClusterServer {
@@ -5074,6 +5233,15 @@ pub mod cluster_server {
                 "/certus.v1.Cluster/ListBlocks" => {
                     call.unary(service, |service, request| service.list_blocks(request))
                 }
+                "/certus.v1.Cluster/ListServices" => {
+                    call.unary(
+                        service,
+                        |service, request| service.list_services(request),
+                    )
+                }
+                "/certus.v1.Cluster/Drain" => {
+                    call.unary(service, |service, request| service.drain(request))
+                }
                 _ => call.unimplemented(),
             }
         }
@@ -5236,6 +5404,28 @@ pub mod quorum_client {
         ) -> rpc::Reply<'_, super::StoppingReply> {
             self.0.unary("/certus.v1.Quorum/Stopping", request.into_request())
         }
+        /// The services of the workers that are connected to this manager: first all, then each change.
+        pub async fn follow_directory(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FollowDirectoryRequest>,
+        ) -> Result<
+            tonic::Response<rpc::Incoming<super::DirectoryChanges>>,
+            tonic::Status,
+        > {
+            self.0
+                .server_streaming(
+                    "/certus.v1.Quorum/FollowDirectory",
+                    request.into_request(),
+                )
+                .await
+        }
+        /// As Cluster.Drain, if the worker is connected to this manager.
+        pub fn drain_here(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DrainRequest>,
+        ) -> rpc::Reply<'_, super::DrainReply> {
+            self.0.unary("/certus.v1.Quorum/DrainHere", request.into_request())
+        }
     }
 }
 pub mod quorum_server {
@@ -5338,6 +5528,19 @@ pub mod quorum_server {
             &self,
             request: tonic::Request<super::StoppingRequest>,
         ) -> Result<tonic::Response<super::StoppingReply>, tonic::Status>;
+        /// The services of the workers that are connected to this manager: first all, then each change.
+        async fn follow_directory(
+            &self,
+            request: tonic::Request<super::FollowDirectoryRequest>,
+        ) -> Result<
+            tonic::Response<rpc::Outgoing<super::DirectoryChanges>>,
+            tonic::Status,
+        >;
+        /// As Cluster.Drain, if the worker is connected to this manager.
+        async fn drain_here(
+            &self,
+            request: tonic::Request<super::DrainRequest>,
+        ) -> Result<tonic::Response<super::DrainReply>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct QuorumServer {
@@ -5436,6 +5639,15 @@ pub mod quorum_server {
                 }
                 "/certus.v1.Quorum/Stopping" => {
                     call.unary(service, |service, request| service.stopping(request))
+                }
+                "/certus.v1.Quorum/FollowDirectory" => {
+                    call.server_streaming(
+                        service,
+                        |service, request| service.follow_directory(request),
+                    )
+                }
+                "/certus.v1.Quorum/DrainHere" => {
+                    call.unary(service, |service, request| service.drain_here(request))
                 }
                 _ => call.unimplemented(),
             }

@@ -143,6 +143,10 @@ pub(crate) struct AddRule {
     /// DNS SAN of a worker; claims in braces may precede its domain; may be repeated
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     pub(crate) san: Vec<String>,
+    /// Make each worker a member of this service; it may have claims in braces, as `{account}` for pods; may be
+    /// repeated
+    #[arg(long, value_name = "SERVICE", value_delimiter = ',', conflicts_with = "client_id", value_parser = service_pattern)]
+    pub(crate) member_of: Vec<String>,
     /// Lifetime of each certificate; it does not limit access, because nodes renew with a fresh JWT [default: 24h
     /// for workers, 12h for people, 1h for other clients]
     #[arg(long, value_name = "TIME", alias = "ttl")]
@@ -199,4 +203,11 @@ pub(crate) enum RuleRole {
 
 fn claim(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("expected NAME=VALUE")
+}
+
+/// Returns the pattern of the DNS name that the members of a service have.
+fn service_pattern(text: &str) -> Result<String, certus_pki::ServiceNameError> {
+    let example: Vec<&str> = text.split(['{', '}']).step_by(2).collect();
+    example.join("claim").parse::<certus_pki::ServiceName>()?;
+    Ok(format!("{text}{}", certus_pki::ServiceName::DOMAIN))
 }

@@ -8,7 +8,7 @@ use clap::Args;
 #[derive(Args)]
 #[command(after_help = "Examples:
   certus dev
-      one manager, two workers and a service on loopback, until ctrl-c
+      one manager, four workers and their services on loopback, until ctrl-c
   certus dev --tour
       shows joining, proxying, renewal and revocation step by step; exits with 0 only if every step worked
   certus dev --dir lab

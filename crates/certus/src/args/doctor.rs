@@ -64,6 +64,8 @@ Examples:
       its state, its lifetime and where that comes from, and what to do
   certus explain web-2 db-1
       why web-2 can or cannot reach db-1, with the condition of `allow` that decides
+  certus explain api-1 service:payments
+      the same for a replica of that service
   certus explain workload/shop db-1
       the same for a workload, as the caller or as the server"
 )]

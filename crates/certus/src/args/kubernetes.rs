@@ -123,6 +123,8 @@ pub(crate) struct KubernetesManager {
   certus/allow: edge, shop/*      the service accounts that may call; needed with certus/serve
   certus/call: 9080=web:80        the application reaches Service web at 127.0.0.1:9080;
                                   [::]:9080=web:80 opens that port to other pods too
+  certus/member-of: web           the first served port is a replica of the service web, which
+                                  others call with certus/call: 9080=service:web
   certus/inject: \"true\"           only an identity; \"false\" leaves a workload alone
   certus/cpu-limit: 500m          the sidecar's resources, or none; also certus/cpu-request,
                                   certus/memory-limit and certus/memory-request

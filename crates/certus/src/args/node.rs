@@ -1,6 +1,7 @@
 //! `certus node …`.
 
 pub(super) mod deliver;
+pub(super) mod service;
 pub(super) mod start;
 
 use std::path::PathBuf;
@@ -36,7 +37,28 @@ pub(crate) enum NodeCommand {
       from its report to the managers: the last failure of each kind, and their number
   certus node failures --data-dir /var/lib/certus
   certus node failures --data-dir w1 --json")]
-    Failures(Failures),
+    Failures(OneNode),
+    /// Make a replica refuse new calls, so that it can be restarted without a failed call
+    #[command(
+        after_help = "It applies to the listeners that have `service` or `health`. New calls go to other replicas. The \
+drain ends with `certus node undrain`, or when the worker restarts.
+
+--wait lets open connections end by themselves, and closes idle ones in the last 7 s of the timeout. It exits with 3 \
+if some are still open then.
+
+Examples:
+  certus node drain payments-2 --wait
+  certus node drain --wait --data-dir /var/lib/certus/worker
+      on the machine itself; needs no manager"
+    )]
+    Drain(Drain),
+    /// Let a drained replica accept calls again
+    #[command(after_help = "A replica whose service is down gets calls once that is up.
+
+Examples:
+  certus node undrain payments-2
+  certus node undrain --data-dir /var/lib/certus/worker")]
+    Undrain(OneNode),
     /// Show the security events of a node on this machine, such as refused callers and terminated connections
     #[command(
         after_help = "Reads DATA_DIR/audit.jsonl, with one JSON object per line; the node need not run.
@@ -164,16 +186,29 @@ pub(crate) struct RemoveNode {
 }
 
 /// A node on this machine.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub(crate) struct LocalNode {
     /// The node's data directory [default: $CERTUS_HOME/worker, or $CERTUS_HOME/agent if only that exists]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
 }
 
-/// `certus node failures`.
+/// `certus node drain`.
 #[derive(Args)]
-pub(crate) struct Failures {
+pub(crate) struct Drain {
+    #[command(flatten)]
+    pub(crate) node: OneNode,
+    /// Wait until its connections have ended
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// Longest time to wait
+    #[arg(long, value_name = "TIME", default_value = "30s")]
+    pub(crate) timeout: Lifetime,
+}
+
+/// A node of the cluster, or the node on this machine.
+#[derive(Args)]
+pub(crate) struct OneNode {
     /// Node id, or ROLE/ID [default: the node on this machine]
     #[arg(value_name = "NODE", conflicts_with = "data_dir")]
     pub(crate) id: Option<String>,
@@ -210,7 +245,7 @@ pub(crate) struct HealthPort {
     /// Allow --metrics-listen on an address other than loopback; the metrics are not encrypted
     #[arg(long, requires = "metrics_listen")]
     pub(crate) metrics_open: bool,
-    /// Serve /health and /ready over HTTP for probes, on any address; the answers contain no details
+    /// Serve /health, /ready and /started over HTTP for probes, on any address; the answers contain no details
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) health_listen: Option<std::net::SocketAddr>,
 }

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use certus_client::view::selection::{TOKEN_ROLES, TOKEN_STATES};
-use certus_pki::{Lifetime, NodeId, TokenId};
+use certus_pki::{Lifetime, NodeId, ServiceName, TokenId};
 use certus_server::TokenName;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
@@ -71,6 +71,8 @@ Examples:
       one worker can join
   certus token create --role worker --id web-1 --san web-1.internal --san 10.0.0.21
       only web-1 can join, with these SANs in its certificate
+  certus token create --member-of payments --uses 10
+      for the replicas of the service `payments`
   certus token create --role worker --uses 50 --lifetime 2h
       for many nodes at once
   certus token create --role worker --id web-1 --replace
@@ -109,6 +111,9 @@ pub(crate) struct Create {
     /// DNS or IP SAN of the certificate; with --service also a range such as 10.0.0.0/24; may be repeated
     #[arg(long, value_name = "NAME|IP", value_delimiter = ',')]
     pub(crate) san: Vec<TokenName>,
+    /// Make the worker a member of this service; may be repeated
+    #[arg(long, value_name = "SERVICE", value_delimiter = ',', conflicts_with_all = ["service", "subject"])]
+    pub(crate) member_of: Vec<ServiceName>,
     /// How long the token itself can be used; for the certificates, see --leaf-lifetime [default: 1d; with
     /// --secret-url, until it is revoked]
     #[arg(long = "lifetime", alias = "ttl", value_name = "TIME")]
@@ -150,7 +155,7 @@ Examples:
   certus token set 3f09c1a2b4d5 --leaf-lifetime default --profile all
       the cluster's lifetime applies, and its accounts can order client certificates too",
     group = ArgGroup::new("change").required(true).multiple(true)
-        .args(["san", "remove_san", "leaf_lifetime", "forget_after", "profile"]))]
+        .args(["san", "remove_san", "member_of", "remove_member_of", "leaf_lifetime", "forget_after", "profile"]))]
 pub(crate) struct SetToken {
     /// Id of the token, as `certus token list` shows it
     #[arg(value_name = "ID")]
@@ -161,6 +166,12 @@ pub(crate) struct SetToken {
     /// Remove this SAN or range; may be repeated
     #[arg(long, value_name = "NAME|IP", value_delimiter = ',')]
     pub(crate) remove_san: Vec<TokenName>,
+    /// Make its workers members of this service; may be repeated
+    #[arg(long, value_name = "SERVICE", value_delimiter = ',')]
+    pub(crate) member_of: Vec<ServiceName>,
+    /// End their membership of this service; may be repeated
+    #[arg(long, value_name = "SERVICE", value_delimiter = ',')]
+    pub(crate) remove_member_of: Vec<ServiceName>,
     #[command(flatten)]
     pub(crate) terms: TokenTerms,
 }

@@ -68,13 +68,15 @@ struct Report {
     service: String,
     listener: String,
     entrance: String,
+    /// Where web-2 accepts the calls for the two replicas.
+    entrance_of_replicas: String,
     /// The link to the dashboard, which works once.
     dashboard: String,
 }
 
 pub(crate) async fn run(context: &Context, dev: Dev) -> Result<Exit, Diagnostic> {
     let mut signals = Signals::listen_in_terminal()?;
-    // A shell on macOS allows 256 open files, for the manager and both workers together.
+    // A shell on macOS allows 256 open files, for the manager and the workers together.
     certus_os::system::raise_open_files_limit();
     let work_dir = WorkDir::of(dev.dir)?;
     if dev.tour {
@@ -107,7 +109,7 @@ pub(crate) async fn run(context: &Context, dev: Dev) -> Result<Exit, Diagnostic>
     failure.map_or(Ok(Exit::Done), Err)
 }
 
-/// Initialises the cluster, or opens an existing one, and starts both workers.
+/// Initialises the cluster, or opens an existing one, and starts the workers.
 async fn start_cluster(dir: &Path) -> Result<DevCluster, Diagnostic> {
     let mut cluster = DevCluster::open(dir).await?;
     cluster.join().await?;
@@ -130,12 +132,13 @@ impl Report {
             service: cluster.service.address().to_string(),
             listener: cluster.listener().to_string(),
             entrance: cluster.entrance().to_string(),
+            entrance_of_replicas: cluster.entrance_of_replicas().to_string(),
         }
     }
 }
 
 fn report_text(report: &Report, cluster: &DevCluster, is_persistent: bool) -> String {
-    let Report { home, manager, service, entrance, dashboard, .. } = report;
+    let Report { home, manager, service, entrance, entrance_of_replicas, dashboard, .. } = report;
     let root = cluster.root.key_hash().short();
     let until = cluster.root.not_after().date();
     let lifetime =
@@ -146,13 +149,16 @@ fn report_text(report: &Report, cluster: &DevCluster, is_persistent: bool) -> St
     let listing = format!("{program} --home {home} cert list");
     let revoking = format!("{program} --home {home} cert revoke web-2 --wait");
     let curl = format!("curl http://{entrance}");
+    let balanced = format!("curl http://{entrance_of_replicas}");
     let wide = listing.len().max(curl.len()).max(36);
     format!(
         "certus dev · cluster \"dev\" · everything on this machine, {lifetime}\n
   manager   {manager:<21}   root {root}  valid until {until}
   web-1     spiffe://dev/worker/web-1   serves http://{service} to web-2 only
-  web-2     spiffe://dev/worker/web-2   reaches it at http://{entrance}\n
+  web-2     spiffe://dev/worker/web-2   reaches it at http://{entrance}
+  payments  the replicas pay-1, pay-2   web-2 reaches them at http://{entrance_of_replicas}\n
 try    {curl:<wide$}   through mutual TLS
+       {balanced:<wide$}   each replica in turn
        {listing:<wide$}   what has been issued
        {revoking}
 see    {dashboard}

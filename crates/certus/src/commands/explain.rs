@@ -8,7 +8,9 @@ use certus_client::view::node::{
 use certus_client::view::node_state::NodeState;
 use certus_client::view::reach::{Known, Verdict};
 use certus_client::view::workload::{Workload, WorkloadState};
-use certus_pki::{Diagnostic, ErrorCode, error_code, escape};
+use certus_pki::{Diagnostic, ErrorCode, ServiceName, error_code, escape};
+use certus_wire::status::explanation_from_wire;
+use certus_wire::v1;
 use serde::Serialize;
 
 use crate::args::Explanation;
@@ -64,6 +66,9 @@ pub(crate) async fn run(context: &Context, explanation: &Explanation) -> Result<
     match (&explanation.server, manual::code_of(subject)) {
         (Some(server), _) => pair(context, subject, server).await,
         (None, Some(code)) => entry(context, code),
+        (None, None) if subject.starts_with(ServiceName::PREFIX) => {
+            super::node::service::info(context, subject).await
+        }
         (None, None) => node(context, subject).await,
     }
 }
@@ -90,7 +95,18 @@ async fn node(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
     let traffic = traffic_of(&reported).cloned().unwrap_or_default();
     let mut failing = failures(&traffic);
     failing.retain(|(link, failure, _)| link.failing && link.failures.first() == Some(failure));
-    let faults = faults(&record);
+    let mut faults = faults(&record);
+    // Older managers have no directory.
+    let request = v1::ListServicesRequest { node: record.identity.clone(), ..Default::default() };
+    let replicas =
+        managers.services(request).await.unwrap_or_default().into_iter().flat_map(|all| all.replicas);
+    let refusing = Vec::from_iter(replicas.filter(|one| one.left_at.is_none()).filter_map(|one| {
+        let why = explanation_from_wire(one.down?)?;
+        let message = format!("its listener at {} refuses calls: {}", one.address, why.message);
+        Some(Diagnostic { message, hint: why.hint.map(|hint| hint.replace("NODE", name)), ..why })
+    }));
+    let replica_hint = refusing.first().and_then(|why| why.hint.clone());
+    faults.extend(refusing);
     let report = NodeReport {
         faults: faults.iter().map(DiagnosticData::from).collect(),
         state: NodeState::of(&record, now),
@@ -105,7 +121,7 @@ async fn node(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
             .iter()
             .map(|(link, failure, why)| FailureData::of(&traffic, link, failure, why))
             .collect(),
-        hint: next_step(&detail, now),
+        hint: next_step(&detail, now).or(replica_hint),
         node: record.identity,
     };
     context.terminal.report(&report, || {

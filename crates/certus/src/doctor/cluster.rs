@@ -214,8 +214,9 @@ pub(super) fn routes(replies: &ManagerReplies) -> Check {
         Ok(status) => status,
         Err(check) => return check,
     };
-    let found = findings(status, &Kind::ROUTES);
-    let seen = if found.is_empty() { "no route has an alarm" } else { "nodes report failing calls" };
+    let found = findings(status, &[Kind::REPLICAS, Kind::ROUTES].concat());
+    let seen =
+        if found.is_empty() { "no route has an alarm" } else { "nodes report failing calls or replicas" };
     Check::of("routes", seen, found)
 }
 

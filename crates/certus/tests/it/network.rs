@@ -1,6 +1,9 @@
-//! Real networks and other people's clients: name servers that fail, bursts, ALPN, and the host's side of the proxy.
+//! Real networks and other people's clients: name servers that fail, bursts, ALPN, replicas, and the host's side of the proxy.
 
+mod backends;
 mod bursts;
 mod clients;
 mod host;
 mod name_servers;
+mod replicas;
+mod services;

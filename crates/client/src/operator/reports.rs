@@ -1,10 +1,13 @@
-//! The calls about connections and expiries, single pages of tokens and accounts, and the webhook.
+//! The calls about connections, services and expiries, single pages of tokens and accounts, and the webhook.
 
-use certus_pki::{UnixTime, error_code};
+use certus_pki::{Diagnostic, ServiceName, ServiceNameError, UnixTime, error_code};
 use certus_wire::v1;
 
 use super::{CallResult, ManagerClient};
 use crate::view::reach::{self, Known, Reach};
+
+/// The most replicas of a service that an explanation checks.
+const EXPLAINED_MAX: usize = 20;
 
 impl ManagerClient {
     /// Returns one page of flows.
@@ -37,8 +40,72 @@ impl ManagerClient {
 
     /// Explains why the node or workload `caller` can or cannot reach `server`.
     pub async fn reach(&self, caller: &str, server: &str, now: UnixTime) -> CallResult<Reach> {
-        let (caller, server) = tokio::try_join!(self.known(caller), self.known(server))?;
-        Ok(reach::explain(&caller, &server, now))
+        let (callers, servers) =
+            tokio::try_join!(self.parties(caller, 1), self.parties(server, EXPLAINED_MAX))?;
+        let (caller, _) = &callers[0];
+        let mut reaches = Vec::new();
+        for (server, replica) in &servers {
+            reaches.push(match replica {
+                Some(replica) => reach::explain_replica(caller, server, replica, now),
+                None => reach::explain(caller, server, now),
+            });
+        }
+        Ok(reach::of_replicas(reaches))
+    }
+
+    /// Returns a node or a workload; or for a service between one and `max` replicas, the healthy ones first.
+    async fn parties(&self, name: &str, max: usize) -> CallResult<Vec<(Known, Option<v1::Replica>)>> {
+        let v1::ServiceState { name, mut replicas, .. } = match name.strip_prefix(ServiceName::PREFIX) {
+            Some(service) => self.service(service).await?,
+            None => match self.known(name).await {
+                Err(why) if why.code == error_code::UNKNOWN_NODE => {
+                    self.service(name).await.map_err(|_| why)?
+                }
+                known => return Ok(vec![(known?, None)]),
+            },
+        };
+        if replicas.is_empty() {
+            let why = Diagnostic::new(error_code::NO_REPLICA, format!("the service {name} has no replica"));
+            return Err(why.hint(format!("certus service info {name}")));
+        }
+        replicas.sort_by_key(|replica| !replica.is_up());
+        let mut parties = Vec::new();
+        for replica in replicas.into_iter().take(max) {
+            parties.push((self.known(&replica.node).await?, Some(replica)));
+        }
+        Ok(parties)
+    }
+
+    /// Returns the services in the directory.
+    pub async fn services(&self, request: v1::ListServicesRequest) -> CallResult<Vec<v1::ServiceState>> {
+        let answer = self.api.cluster(async |mut c| c.list_services(request).await).await;
+        Ok(self.explain_result(answer)?.services)
+    }
+
+    /// Returns a service with all its replicas. Fails if no worker offers or calls it.
+    pub async fn service(&self, name: &str) -> CallResult<v1::ServiceState> {
+        let name: ServiceName = name.parse().map_err(|error: ServiceNameError| {
+            Diagnostic::new(error_code::BAD_NAME, error.to_string()).hint("certus service list")
+        })?;
+        let request = v1::ListServicesRequest { service: name.to_string(), ..Default::default() };
+        let service = self.services(request).await?.pop().unwrap_or_default();
+        if service.total > 0 || service.callers.as_ref().is_some_and(|callers| callers.count > 0) {
+            return Ok(service);
+        }
+        let mut why = Diagnostic::new(
+            error_code::NO_REPLICA,
+            format!("no connected worker offers or calls the service {name}"),
+        );
+        why.facts.extend(
+            (!service.similar.is_empty()).then(|| ("meant".to_owned(), service.similar.join(" or "))),
+        );
+        Err(why.hint("certus service list"))
+    }
+
+    /// Tells a worker to refuse calls of its services, or to accept them again. Returns false if it is not connected.
+    pub async fn drain(&self, request: v1::DrainRequest) -> CallResult<bool> {
+        let answer = self.api.cluster(async |mut c| c.drain(request).await).await;
+        Ok(self.explain_result(answer)?.is_sent)
     }
 
     /// Returns all that the managers know of a node, or of a workload. A bare name means the node if there is one.

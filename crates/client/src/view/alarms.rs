@@ -6,6 +6,7 @@ mod ending;
 mod health;
 mod kind;
 mod nodes;
+mod replicas;
 mod routes;
 mod services;
 #[cfg(test)]
@@ -52,6 +53,7 @@ pub fn of(status: &v1::ClusterStatus) -> Vec<Alarm> {
     found.authorities();
     found.nodes();
     found.routes();
+    found.replicas();
     found.services();
     found.outstanding();
     found.routine();

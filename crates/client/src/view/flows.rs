@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use certus_pki::{Diagnostic, ErrorCode, UnixTime};
+use certus_pki::{Diagnostic, ErrorCode, ServiceName, UnixTime};
 use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 
@@ -57,10 +57,14 @@ pub fn is_stranger(name: &str) -> bool {
     name == STRANGERS || name.split_once('/').is_some_and(|(ip, _)| ip.parse::<std::net::IpAddr>().is_ok())
 }
 
-/// Returns true if `name` is `wanted`, or an identity that ends in it.
+/// Returns true if `name` is `wanted`, or an identity or a service that ends in it.
 pub fn is_called(name: &str, wanted: &str) -> bool {
     let start = name.strip_suffix(wanted).filter(|_| !wanted.is_empty());
-    start.is_some_and(|start| start.is_empty() || (start.ends_with('/') && name.starts_with("spiffe://")))
+    start.is_some_and(|start| {
+        start.is_empty()
+            || start == ServiceName::PREFIX
+            || (start.ends_with('/') && name.starts_with("spiffe://"))
+    })
 }
 
 /// Shortens the names of a cluster: `web-1` for a worker, `workload/shop` for others. A name from elsewhere that could

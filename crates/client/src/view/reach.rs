@@ -11,7 +11,8 @@ mod route;
 mod tests;
 mod verdict;
 
-use certus_pki::UnixTime;
+use certus_pki::{ServiceName, UnixTime};
+use certus_wire::v1;
 use serde::Serialize;
 
 use pair::Pair;
@@ -63,4 +64,38 @@ pub fn explain(caller: &Known, server: &Known, now: UnixTime) -> Reach {
         summary,
         steps,
     }
+}
+
+/// Explains a call to the service of `replica`, whose worker is `server`. Their other routes are left out.
+pub fn explain_replica(caller: &Known, server: &Known, replica: &v1::Replica, now: UnixTime) -> Reach {
+    let (mut caller, mut server) = (caller.clone(), server.clone());
+    let is_other = |entry: &v1::Endpoint| {
+        entry.peer.strip_prefix(ServiceName::PREFIX).is_some_and(|service| service != replica.service)
+    };
+    if let Known::Node { report: v1::NodeReport { traffic: Some(traffic), .. }, .. } = &mut caller {
+        traffic.endpoints.retain(|entry| !entry.dialed || !is_other(entry));
+    }
+    if let Known::Node { report: v1::NodeReport { traffic: Some(traffic), .. }, .. } = &mut server {
+        traffic.endpoints.retain_mut(|listener| {
+            let settings = listener.settings.as_mut().filter(|settings| settings.service == replica.service);
+            // The directory has the newer health.
+            settings.map(|settings| settings.down.clone_from(&replica.down)).is_some()
+        });
+    }
+    explain(&caller, &server, now)
+}
+
+/// Joins the explanations for the replicas of a service: the best verdict, with the steps of the worst replica.
+///
+/// # Panics
+/// If `reaches` is empty.
+pub fn of_replicas(reaches: Vec<Reach>) -> Reach {
+    let (total, reached) = (reaches.len(), reaches.iter().filter(|one| one.verdict == Verdict::Yes).count());
+    let verdict = reaches.iter().map(|one| one.verdict).min().unwrap_or(Verdict::Unknown);
+    let worst = reaches.into_iter().rev().max_by_key(|one| one.verdict).expect("a party");
+    let summary = match total {
+        1 => worst.summary,
+        _ => format!("{}; {reached} of the {total} replicas that were checked can be reached", worst.summary),
+    };
+    Reach { verdict, summary, ..worst }
 }

@@ -74,7 +74,7 @@ impl Reader<'_> {
             if let Some(listen) = &spec.listen
                 && spec.transport != Transport::Quic
                 && spec.http_proxy.is_none()
-                && reaches(&spec.address, listen)
+                && spec.addresses().any(|address| reaches(address, listen))
             {
                 let message = "listen: this is the address that the peer connects to";
                 let error = self.error_at_key(raw.value.listen.as_ref(), message);

@@ -50,6 +50,9 @@ impl Reader<'_> {
                 Err(self
                     .error_at(operator, &format!("allow: `{}` needs a list of conditions", operator.value)))
             }
+            ("service", _) => Err(self
+                .error_at(operator, "allow: a condition is one word")
+                .hint("write service:NAME, without a space")),
             (given, _) => {
                 let error = self.error_at(operator, "allow: conditions cannot be combined like this");
                 let error = error.fact("expected", OPERATORS.join(", "));

@@ -8,19 +8,21 @@ use super::tls::Base;
 use crate::keys::RawPeer;
 use crate::reader::Reader;
 use crate::trusted_roots;
+use crate::value::{Branch, Tree};
 
 impl Reader<'_> {
     /// Returns the URL in a peer's `address`, if it is one.
-    pub(super) fn peer_url(&self, raw: &RawPeer) -> Result<Option<EndpointUrl>, Diagnostic> {
-        let text = self.value(&raw.address)?.text;
+    pub(super) fn peer_url(&self, address: &Tree) -> Result<Option<EndpointUrl>, Diagnostic> {
+        let Branch::Scalar(text) = &address.value else { return Ok(None) };
+        let text = self.expanded(address, text)?.text;
         let url = EndpointUrl::read(&text).map_err(|why| {
-            let mut error = self.error_at(&raw.address, &format!("address: {}", why.message));
+            let mut error = self.error_at(address, &format!("address: {}", why.message));
             error.facts.extend(why.facts);
             error
         })?;
         if let Some(url) = url.as_ref().filter(|url| url.pin.is_some()) {
             return Err(self
-                .error_at(&raw.address, "address: only a manager's URL has a root fingerprint")
+                .error_at(address, "address: only a manager's URL has a root fingerprint")
                 .fact("url", url));
         }
         Ok(url)
@@ -30,6 +32,7 @@ impl Reader<'_> {
     pub(super) fn apply_url(
         &self,
         raw: &RawPeer,
+        address: &Tree,
         url: EndpointUrl,
         base: &Base<'_>,
         spec: &mut PeerSpec,
@@ -40,13 +43,11 @@ impl Reader<'_> {
             let is_local =
                 host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
             if !is_local && !spec.plaintext {
-                let error = self.error_at(&raw.address, "address: plaintext to another machine");
+                let error = self.error_at(address, "address: plaintext to another machine");
                 return Err(error.hint("plaintext: true, if unencrypted traffic is acceptable"));
             }
             if raw.tls.is_some() {
-                return Err(
-                    self.error_at(&raw.address, "address: plaintext, so the `tls` section has no effect")
-                );
+                return Err(self.error_at(address, "address: plaintext, so the `tls` section has no effect"));
             }
             spec.plaintext = true;
             return Ok(());
@@ -64,7 +65,7 @@ impl Reader<'_> {
             if let Some(raw) = raw.tls.as_ref().and_then(|tls| tls.ca.as_ref()) {
                 return Err(self.error_at(raw, "ca: the URL in `address` names the roots already"));
             }
-            self.needs("ca-bundle", &raw.address, &file, false);
+            self.needs("ca-bundle", address, &file, false);
             spec.tls.material.ca = Some(Pem::File(file));
         } else if spec.id == PeerId::ByName && spec.tls.material.ca.is_none() && base.material.ca.is_none() {
             // Never use the cluster's roots: this server is verified by its host name only.

@@ -1,14 +1,17 @@
 //! `listeners` and `peers`: where a node accepts connections, and what it connects to. Refuses keys that
 //! contradict each other.
 
-use certus_node::{E2e, ListenerSpec, Mtls, PeerId, PeerSpec, ProxyProtocol, TlsSpec, Transport, WS_PATH};
+use certus_node::{
+    Balance, E2e, ListenerSpec, Mtls, PeerId, PeerSpec, ProxyProtocol, TlsSpec, Transport, WS_PATH,
+};
 use certus_pki::{AgentId, Allow, Diagnostic, KeyPolicy};
+use serde_saphyr::Spanned;
 use zeroize::Zeroizing;
 
 use super::tls::{self, Base, Endpoint, mtls_word};
-use super::{allow, bearer, limits};
+use super::{allow, bearer, limits, services};
 use crate::NodeKind;
-use crate::choices::{E2E, TRANSPORTS, word_for};
+use crate::choices::{BALANCES, E2E, TRANSPORTS, word_for};
 use crate::doc::Doc;
 use crate::keys::{RawListener, RawPeer, RawProxyProtocol, ShownListener, ShownPeer, ShownProxyProtocol};
 use crate::reader::{Reader, is_address};
@@ -17,7 +20,12 @@ use certus_pki::csr_policy::NamePattern;
 
 impl Reader<'_> {
     /// Reads a listener. Its name is empty if the document has none.
-    pub(crate) fn listener(&self, raw: &RawListener, base: &Base<'_>) -> Result<ListenerSpec, Diagnostic> {
+    pub(crate) fn listener(
+        &self,
+        entry: &Spanned<RawListener>,
+        base: &Base<'_>,
+    ) -> Result<ListenerSpec, Diagnostic> {
+        let raw = &entry.value;
         let forward = raw.forward.as_ref().map(|raw| self.backend(raw)).transpose()?;
         let allow = match (&raw.allow, &forward) {
             (Some(tree), _) => self.allow(tree)?,
@@ -25,12 +33,17 @@ impl Reader<'_> {
             (None, Some(_)) => Allow::Any(Vec::new()),
             (None, None) => Allow::Anyone,
         };
-        let transport = self.one_of("transport", &raw.transport, &TRANSPORTS)?;
+        let service = self.service(raw.service.as_ref(), base)?;
+        let transport = self.transport(entry, raw.transport.as_ref(), service.is_some())?;
+        let address = self.listener_address(&raw.address)?;
         let limits = Layers { own: raw.limits.as_ref(), file: base.limits };
         let mut spec = ListenerSpec {
             name: self.name(raw.name.as_ref())?,
             transport,
-            address: self.listener_address(&raw.address)?,
+            service,
+            advertise: self.advertise(raw, &address)?,
+            health: self.health(raw)?,
+            address,
             forward_from: self.forward_from(raw, forward.as_ref())?,
             alpn: self.alpn(raw.alpn.as_ref(), transport, raw.plaintext.as_ref())?,
             forward,
@@ -49,7 +62,8 @@ impl Reader<'_> {
             times: self.times(&limits)?,
         };
         self.check_plaintext(raw.plaintext.as_ref(), spec.plaintext, raw.tls.is_some(), transport)?;
-        self.check_allow(raw, &spec)?;
+        self.check_allow(raw, &spec, base)?;
+        self.check_replica(entry, &spec)?;
         self.check_bearer(raw, &spec)?;
         if let Some(acme) =
             raw.tls.as_ref().and_then(|tls| tls.acme.as_ref()).filter(|_| transport == Transport::Quic)
@@ -69,7 +83,13 @@ impl Reader<'_> {
     }
 
     /// Refuses conditions that can never be true, and a service whose callers are not authenticated.
-    fn check_allow(&self, raw: &RawListener, spec: &ListenerSpec) -> Result<(), Diagnostic> {
+    fn check_allow(&self, raw: &RawListener, spec: &ListenerSpec, base: &Base<'_>) -> Result<(), Diagnostic> {
+        if let Some(tree) =
+            raw.allow.as_ref().filter(|_| spec.allow.mentions_services() && base.node != NodeKind::Worker)
+        {
+            let error = self.error_at(tree, "allow: service, but an agent has no cluster");
+            return Err(error.hint("name the callers by their certificates, as spiffe://prod/worker/api-1"));
+        }
         if let Some(tree) = raw.allow.as_ref().filter(|_| spec.allow.mentions_plaintext()) {
             if spec.transport == Transport::Quic {
                 let error = self.error_at(tree, "allow: plaintext, but QUIC has no plaintext (RFC 9001)");
@@ -99,13 +119,21 @@ impl Reader<'_> {
     }
 
     /// Reads a peer. Its name is empty if the document has none.
-    pub(crate) fn peer(&self, raw: &RawPeer, base: &Base<'_>) -> Result<PeerSpec, Diagnostic> {
-        let transport = self.one_of("transport", &raw.transport, &TRANSPORTS)?;
+    pub(crate) fn peer(&self, entry: &Spanned<RawPeer>, base: &Base<'_>) -> Result<PeerSpec, Diagnostic> {
+        let raw = &entry.value;
+        let service = self.service_id(raw, base)?;
+        let is_service = service.is_some();
+        let transport = self.transport(entry, raw.transport.as_ref(), is_service)?;
+        let raw_id = raw.service.as_ref().or(raw.id.as_ref()).ok_or_else(|| self.missing(entry, "id"))?;
         let workload =
-            self.value(&raw.id)?.text.parse().ok().filter(|id: &NamePattern| id.workload_cluster().is_some());
-        let id = if workload.is_some() { PeerId::ByName } else { self.peer_id(&raw.id)? };
+            self.value(raw_id)?.text.parse().ok().filter(|id: &NamePattern| id.workload_cluster().is_some());
+        let id = match service {
+            Some(service) => service,
+            None if workload.is_some() => PeerId::ByName,
+            None => self.peer_id(raw_id)?,
+        };
         let intermediary = self.flag("intermediary", raw.intermediary.as_ref(), false)?;
-        let url = self.peer_url(raw)?;
+        let url = raw.address.as_ref().map(|raw| self.peer_url(raw)).transpose()?.flatten();
         let endpoint = match id {
             PeerId::Agent(_) if intermediary => Endpoint::Intermediary,
             _ if url.is_some() => Endpoint::PeerByUrl,
@@ -117,9 +145,16 @@ impl Reader<'_> {
             name: self.name(raw.name.as_ref())?,
             id,
             transport,
-            address: match &url {
-                Some(url) => url.address.to_string(),
-                None => self.address("address", &raw.address)?,
+            follows_transport: raw.transport.is_none() && raw.address.is_none(),
+            address: match (&url, &raw.address) {
+                (Some(url), _) => url.address.to_string(),
+                (None, Some(raw)) => self.peer_addresses(raw)?,
+                (None, None) if is_service => String::new(),
+                (None, None) => return Err(self.missing(entry, "address")),
+            },
+            balance: {
+                let usual = if is_service { Balance::LeastConnections } else { Balance::First };
+                self.one_of_or("balance", raw.balance.as_ref(), &BALANCES, usual)?
             },
             socket_access: self.socket_access(raw, listen.as_deref())?,
             listen,
@@ -142,7 +177,7 @@ impl Reader<'_> {
             spec.tls.required_sans.insert(0, workload);
             if base.node != NodeKind::Worker || url.is_some() || spec.workload().is_none() {
                 let error = self
-                    .error_at(&raw.id, "id: only a worker verifies a workload, by the roots of its cluster");
+                    .error_at(raw_id, "id: only a worker verifies a workload, by the roots of its cluster");
                 return Err(error.hint("write `address: HOST:PORT`, and no `ca` for this peer"));
             }
         }
@@ -151,28 +186,31 @@ impl Reader<'_> {
             spec.tls.keys = KeyPolicy::any();
         }
         let is_insecure_url = url.as_ref().is_some_and(|url| url.is_plaintext);
-        if let Some(url) = url {
-            self.apply_url(raw, url, base, &mut spec)?;
+        if let Some((url, address)) = url.zip(raw.address.as_ref()) {
+            self.apply_url(raw, address, url, base, &mut spec)?;
         }
+        self.check_caller(raw, &spec)?;
         self.check_plaintext(raw.plaintext.as_ref(), spec.plaintext, raw.tls.is_some(), transport)?;
         // An insecure URL explicitly turns off the verification of the server.
         if !(is_insecure_url && spec.id == PeerId::ByName) {
-            self.check_peer_id(raw, &spec)?;
+            self.check_peer_id(raw, raw_id, &spec)?;
         }
         if spec.bearer.is_some() || spec.bearer_file.is_some() {
-            let raw = raw.bearer_file.as_ref().unwrap_or(&raw.address);
+            let error = |message| match (&raw.bearer_file, &raw.address) {
+                (None, Some(address)) => self.error_at(address, message),
+                (file, _) => self.error_at_key(file.as_ref(), message),
+            };
             if matches!(transport, Transport::Tcp | Transport::Postgres) {
-                let error = self.error_at(raw, "a tcp connection cannot carry a bearer token");
+                let error = error("a tcp connection cannot carry a bearer token");
                 return Err(error.compared("transport: h2, ws or quic", transport));
             }
             if transport == Transport::Quic && matches!(spec.id, PeerId::Agent(_)) {
-                let error =
-                    self.error_at(raw, "over quic, an end-to-end session cannot carry a bearer token");
+                let error = error("over quic, an end-to-end session cannot carry a bearer token");
                 return Err(error.hint("write id: by-name, or use transport: h2"));
             }
             // A bearer token can be replayed, so it is sent to verified servers only.
             if spec.plaintext || !spec.tls.strict {
-                let error = self.error_at(raw, "a bearer token is only sent to a verified peer");
+                let error = error("a bearer token is only sent to a verified peer");
                 return Err(error.compared("strict: true", tls_keys(spec.plaintext, &spec.tls)));
             }
         }
@@ -180,7 +218,7 @@ impl Reader<'_> {
     }
 
     /// Refuses an identity that neither TLS nor an end-to-end session proves.
-    fn check_peer_id(&self, raw: &RawPeer, spec: &PeerSpec) -> Result<(), Diagnostic> {
+    fn check_peer_id(&self, raw: &RawPeer, id: &Text, spec: &PeerSpec) -> Result<(), Diagnostic> {
         let is_verified = !spec.plaintext && spec.tls.strict;
         let tls = || tls_keys(spec.plaintext, &spec.tls);
         if let Some(raw) = raw.e2e.as_ref().filter(|_| spec.e2e == E2e::Never) {
@@ -197,11 +235,12 @@ impl Reader<'_> {
         }
         let proven = match spec.id {
             PeerId::Spiffe(_) => "a SPIFFE ID",
+            PeerId::Service(_) => "the membership of a service",
             PeerId::ByName if spec.workload().is_some() => "a SPIFFE ID",
             PeerId::ByName => "a server's name",
             PeerId::Agent(_) if spec.transport == Transport::Postgres => {
-                let error = self
-                    .error_at(&raw.id, "id: PostgreSQL has no end-to-end session that proves an agent's id");
+                let error =
+                    self.error_at(id, "id: PostgreSQL has no end-to-end session that proves an agent's id");
                 return Err(error.hint("id: by-name; or transport: tcp, between two agents"));
             }
             PeerId::Agent(_) => return Ok(()),
@@ -209,8 +248,21 @@ impl Reader<'_> {
         if is_verified {
             return Ok(());
         }
-        let error = self.error_at(&raw.id, &format!("id: only a verified certificate proves {proven}"));
+        let error = self.error_at(id, &format!("id: only a verified certificate proves {proven}"));
         Err(error.compared("strict: true", tls()))
+    }
+
+    fn transport<T>(
+        &self,
+        entry: &Spanned<T>,
+        raw: Option<&Text>,
+        is_service: bool,
+    ) -> Result<Transport, Diagnostic> {
+        match raw {
+            Some(raw) => self.one_of("transport", raw, &TRANSPORTS),
+            None if is_service => Ok(Transport::OF_SERVICES),
+            None => Err(self.missing(entry, "transport")),
+        }
     }
 
     fn name(&self, raw: Option<&Text>) -> Result<String, Diagnostic> {
@@ -329,9 +381,7 @@ impl Reader<'_> {
                 .compared("transport: ws", transport));
         }
         let path = self.value(raw)?.text;
-        let printable =
-            path.bytes().all(|b| b.is_ascii_graphic() && !matches!(b, b'#' | b'"' | b'<' | b'>' | b'\\'));
-        if !path.starts_with('/') || !printable {
+        if !is_url_path(&path) {
             return Err(self.error_at(raw, "path: not the path of a URL").fact("expected", "as /certus"));
         }
         Ok(path)
@@ -353,6 +403,11 @@ impl Reader<'_> {
     }
 }
 
+pub(super) fn is_url_path(text: &str) -> bool {
+    let is_printable = |b: u8| b.is_ascii_graphic() && !matches!(b, b'#' | b'"' | b'<' | b'>' | b'\\');
+    text.starts_with('/') && text.bytes().all(is_printable)
+}
+
 /// Formats the keys that decide what TLS authenticates, with their effective values.
 pub(super) fn tls_keys(plaintext: bool, tls: &TlsSpec) -> String {
     if plaintext {
@@ -368,8 +423,11 @@ pub(crate) fn shown_listener(spec: &ListenerSpec, file_has_crl: bool) -> Doc {
     let proxy_protocol = ShownProxyProtocol { accept: Some(Doc::Flag(accept)), send: Some(Doc::Flag(send)) };
     let shown = ShownListener {
         name: Some(Doc::text(&spec.name)),
+        service: spec.service.as_ref().map(Doc::text),
         transport: Some(Doc::text(spec.transport)),
         address: Some(Doc::text(&spec.address)),
+        advertise: spec.advertise.as_ref().map(Doc::text),
+        health: spec.health.as_ref().map(services::shown_health),
         forward: spec.forward.as_ref().map(Doc::text),
         forward_from: spec.forward_from.map(Doc::text),
         alpn: (!spec.alpn.is_empty()).then(|| Doc::List(spec.alpn.iter().map(Doc::text).collect())),
@@ -390,9 +448,11 @@ pub(crate) fn shown_peer(spec: &PeerSpec, file_has_crl: bool) -> Doc {
     let crl = (spec.tls.crl.as_ref(), file_has_crl);
     let shown = ShownPeer {
         name: Some(Doc::text(&spec.name)),
-        id: Some(Doc::text(&spec.id)),
-        transport: Some(Doc::text(spec.transport)),
-        address: Some(Doc::text(&spec.address)),
+        service: spec.service().map(Doc::text),
+        id: spec.service().is_none().then(|| Doc::text(&spec.id)),
+        transport: (!spec.follows_transport).then(|| Doc::text(spec.transport)),
+        address: services::shown_addresses(spec),
+        balance: Some(Doc::text(word_for(&BALANCES, &spec.balance))),
         listen: spec.listen.as_ref().map(Doc::text),
         owner: spec.socket_access.owner.as_ref().map(Doc::text),
         group: spec.socket_access.group.as_ref().map(Doc::text),

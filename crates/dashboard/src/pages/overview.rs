@@ -89,6 +89,9 @@ fn message(alarm: &Alarm) -> Message {
             let server = alarms::route_parties(route).last().unwrap_or_default();
             Cell::new("Map").link(address("/map", &[("node", server.trim_matches('"'))]))
         }
+        ([service], Kind::ServiceDown | Kind::ReplicaDown) => {
+            Cell::new("Map").link(address("/map", &[("node", service)]))
+        }
         (_, kind) => Cell::new(place(kind).0).link(place(kind).1),
     });
     message.links.push(Cell::code(why));
@@ -98,7 +101,7 @@ fn message(alarm: &Alarm) -> Message {
 /// Returns the page on which an operator acts on an alarm.
 pub(super) fn place(kind: Kind) -> (&'static str, &'static str) {
     match kind {
-        Kind::RouteRefused | Kind::RouteFails => ("Map", "/map"),
+        Kind::RouteRefused | Kind::RouteFails | Kind::ServiceDown | Kind::ReplicaDown => ("Map", "/map"),
         Kind::RulesSuspended => ("Workloads", "/workloads"),
         Kind::AdmissionSuspended => ("Join rules", "/rules"),
         Kind::SubjectUnsafe | Kind::FormerSubjects => ("Certificates", "/certs"),

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use certus_pki::escape::shorten;
-use certus_pki::{Allow, Diagnostic, HostPort, error_code};
+use certus_pki::{Allow, Diagnostic, HostPort, ServiceName, error_code};
 use serde_json::{Value, json};
 
 /// The annotation in which the configuration reaches the sidecar.
 pub(super) const CONFIG: &str = "certus/config";
-const KNOWN: [&str; 4] = ["certus/inject", "certus/serve", "certus/allow", "certus/call"];
+const KNOWN: [&str; 5] = ["certus/inject", "certus/serve", "certus/member-of", "certus/allow", "certus/call"];
 const RESOURCES: [&str; 4] =
     ["certus/cpu-request", "certus/cpu-limit", "certus/memory-request", "certus/memory-limit"];
 /// The sidecar's port for the first served port. Further ones count up.
@@ -21,8 +21,10 @@ const NAMESPACE: &str = "${POD_NAMESPACE}";
 pub(super) struct Wishes {
     /// The sidecar's port and the application's.
     pub(super) served: Vec<(u16, u16)>,
+    /// The service of each of the first served ports.
+    pub(super) services: Vec<ServiceName>,
     allow: Vec<String>,
-    /// The address in the pod, and that of a Service.
+    /// The address in the pod, and that of a Service or `service:NAME`.
     pub(super) called: Vec<(SocketAddr, String)>,
     /// The annotations for requests and limits, by name.
     pub(super) resources: BTreeMap<String, String>,
@@ -33,7 +35,7 @@ impl Wishes {
     /// for no sidecar.
     pub(super) fn read(places: [&Value; 3]) -> Result<Option<Wishes>, Diagnostic> {
         let mut names = places.iter().filter_map(|place| place.as_object()).flat_map(|all| all.keys());
-        let known = [KNOWN, RESOURCES].concat();
+        let known = [&KNOWN[..], &RESOURCES].concat();
         if let Some(name) = names
             .find(|name| name.starts_with("certus/") && *name != CONFIG && !known.contains(&name.as_str()))
         {
@@ -49,9 +51,10 @@ impl Wishes {
             }
         };
         let (serve, allow, call) = (list("certus/serve")?, list("certus/allow")?, list("certus/call")?);
+        let member_of = list("certus/member-of")?;
         match list("certus/inject")?[..] {
             ["false"] => return Ok(None),
-            [] if serve.is_empty() && allow.is_empty() && call.is_empty() => return Ok(None),
+            [] if [&serve, &allow, &call, &member_of].iter().all(|list| list.is_empty()) => return Ok(None),
             [] | ["true"] => {}
             ref other => return Err(invalid("certus/inject", "\"true\" or \"false\"", &other.join(","))),
         }
@@ -62,6 +65,16 @@ impl Wishes {
                 "name the port, and the service accounts that may call it: certus/allow: edge, shop/*",
             ));
         }
+        if member_of.len() > serve.len() {
+            let why = Diagnostic::new(
+                error_code::CONFIGURATION,
+                "certus/member-of needs a port in certus/serve for each service",
+            );
+            return Err(why.hint("a pod that only calls needs no annotation; give its rule `--member-of`"));
+        }
+        let service = |text: &str| {
+            text.parse().map_err(|_| invalid("certus/member-of", "a name such as payments", text))
+        };
         let mut resources = BTreeMap::new();
         for name in RESOURCES {
             resources.insert(name.to_owned(), list(name)?.join(","));
@@ -69,6 +82,7 @@ impl Wishes {
         resources.retain(|_, text| !text.is_empty());
         Ok(Some(Wishes {
             resources,
+            services: member_of.into_iter().map(service).collect::<Result<_, _>>()?,
             served: (FIRST_PORT..)
                 .zip(serve)
                 .map(|(usual, text)| served(usual, text))
@@ -90,6 +104,9 @@ impl Wishes {
             })
         };
         let peer = |(local, address): &(SocketAddr, String)| {
+            if let Some(service) = service_in(address) {
+                return json!({ "name": format!("port-{}", local.port()), "service": service.as_str(), "listen": local.to_string() });
+            }
             json!({
                 "name": format!("port-{}", local.port()),
                 "id": "by-name",
@@ -98,7 +115,10 @@ impl Wishes {
                 "listen": local.to_string(),
             })
         };
-        let listeners = Value::from_iter(self.served.iter().map(listener));
+        let mut listeners = Vec::from_iter(self.served.iter().map(listener));
+        for (listener, service) in listeners.iter_mut().zip(&self.services) {
+            listener["service"] = service.as_str().into();
+        }
         let peers = Value::from_iter(self.called.iter().map(peer));
         json!({ "managers": managers, "listeners": listeners, "peers": peers })
     }
@@ -148,9 +168,21 @@ fn caller(text: &str) -> Result<String, Diagnostic> {
     }
 }
 
+/// Returns the service in `service:NAME`. A Service of Kubernetes that is called `service` has a port there.
+fn service_in(address: &str) -> Option<ServiceName> {
+    address.trim().strip_prefix(ServiceName::PREFIX).filter(|name| port(name).is_none())?.parse().ok()
+}
+
 fn called(text: &str) -> Result<(SocketAddr, String), Diagnostic> {
     let read = || {
         let (local, address) = text.split_once('=')?;
+        let local = match port(local) {
+            Some(port) => SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
+            None => local.trim().parse().ok().filter(|local: &SocketAddr| local.port() > 0)?,
+        };
+        if service_in(address).is_some() {
+            return Some((local, address.trim().to_owned()));
+        }
         let (host, remote) = address.trim().parse::<HostPort>().ok().and(address.trim().rsplit_once(':'))?;
         port(remote)?;
         // Only the name with the namespace says whose Service it is.
@@ -159,13 +191,13 @@ fn called(text: &str) -> Result<(SocketAddr, String), Diagnostic> {
         } else {
             format!("{host}.{NAMESPACE}.svc:{remote}")
         };
-        let local = match port(local) {
-            Some(port) => SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
-            None => local.trim().parse().ok().filter(|local: &SocketAddr| local.port() > 0)?,
-        };
         Some((local, address))
     };
     read().ok_or_else(|| {
-        invalid("certus/call", "LOCAL_PORT=SERVICE:PORT, as 9080=web:80 or 9080=web.shop.svc:80", text)
+        invalid(
+            "certus/call",
+            "LOCAL_PORT=SERVICE:PORT, as 9080=web:80 or 9080=web.shop.svc:80; or LOCAL_PORT=service:NAME",
+            text,
+        )
     })
 }

@@ -10,6 +10,8 @@ use crate::probes::{self, Probe};
 
 const VOLUMES: [&str; 2] = ["certus-identity", "certus-start"];
 const HEALTH_PORT: u16 = 7445;
+/// Below the volume, because every user can change the root of an emptyDir.
+const DATA_DIR: &str = "--data-dir=/var/lib/certus/worker";
 
 /// The [`Options`] for one sidecar.
 struct Settings {
@@ -168,8 +170,7 @@ fn container(spec: &Value, relayed: &[Probe], wishes: &Wishes, settings: &Settin
         "--config=/run/certus/certus.yaml",
         "--pin=$(PIN)",
         "--service-account-token=/run/certus/token",
-        // Below the volume, because every user can change the root of an emptyDir.
-        "--data-dir=/var/lib/certus/worker",
+        DATA_DIR,
     ];
     let more = [format!("--health-listen=[::]:{HEALTH_PORT}")]
         .into_iter()
@@ -179,7 +180,7 @@ fn container(spec: &Value, relayed: &[Probe], wishes: &Wishes, settings: &Settin
         |(outer, _)| json!({ "name": format!("mtls-{outer}"), "containerPort": outer, "protocol": "TCP" }),
     );
     let ready = json!({ "path": "/ready", "port": HEALTH_PORT });
-    json!({
+    let mut sidecar = json!({
         "name": NAME,
         "image": settings.image,
         // Starts before the application, and stops after it.
@@ -203,7 +204,15 @@ fn container(spec: &Value, relayed: &[Probe], wishes: &Wishes, settings: &Settin
             { "name": VOLUMES[1], "mountPath": "/run/certus", "readOnly": true },
             { "name": VOLUMES[0], "mountPath": "/var/lib/certus" },
         ],
-    })
+    });
+    if !wishes.services.is_empty() {
+        // A replica is ready only with its application, which waits for this probe.
+        sidecar["startupProbe"]["httpGet"]["path"] = "/started".into();
+        // Kubelet runs this hook beside the pause of the application.
+        sidecar["lifecycle"]["preStop"]["exec"]["command"] =
+            json!(["certus", "node", "drain", "--wait", "--timeout=20s", DATA_DIR]);
+    }
+    sidecar
 }
 
 /// Replaces the item with the same name, or puts a new one first: other init containers may call services.

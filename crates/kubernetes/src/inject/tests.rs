@@ -303,3 +303,22 @@ fn the_sidecar_fits_into_the_resources_of_the_whole_pod() {
         assert_eq!(spec.ok().map(|spec| spec["initContainers"][0]["resources"].clone()), expected);
     }
 }
+
+#[test]
+fn a_member_of_a_service_starts_before_its_application_and_drains_before_its_end() {
+    let member = WEB
+        .replace("certus/call: \"5432=db:5432\"", "certus/member-of: web, certus/call: \"5432=service:db\"");
+    let first = injected(&member).unwrap();
+    assert_eq!(injected(&first.text).unwrap().text, first.text);
+    let template = &first.objects[1]["spec"]["template"];
+    let config: Value =
+        serde_json::from_str(template["metadata"]["annotations"][CONFIG].as_str().unwrap()).unwrap();
+    assert_eq!(
+        (&config["listeners"][0]["service"], &config["peers"][0]["service"]),
+        (&json!("web"), &json!("db"))
+    );
+    let sidecar = &template["spec"]["initContainers"][0];
+    assert_eq!(sidecar["startupProbe"]["httpGet"]["path"], "/started");
+    assert_eq!(sidecar["lifecycle"]["preStop"]["exec"]["command"][2], "drain");
+    assert!(injected(&member.replace("member-of: web", "member-of: 'web,admin'")).is_err());
+}

@@ -27,7 +27,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::{Admin, AdminError, is_warning, metrics_text, router};
+use super::{Admin, AdminError, is_of_service, is_warning, metrics_text, router};
 
 /// The maximum size of a request's header. A collector's has some hundred bytes.
 const HEADER_BYTES_MAX: usize = 16 << 10;
@@ -124,14 +124,19 @@ impl PortRoutes {
         if matches!(self, PortRoutes::All) {
             return router(admin);
         }
-        let ready = admin.clone();
-        let answer = move || async move {
-            match (ready.reasons)().iter().all(is_warning) {
-                true => (StatusCode::OK, "ready\n"),
-                false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
-            }
+        let probe = |is_ignored: fn(&Diagnostic) -> bool| {
+            let reasons = admin.reasons.clone();
+            get(move || async move {
+                match reasons().iter().all(is_ignored) {
+                    true => (StatusCode::OK, "ready\n"),
+                    false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
+                }
+            })
         };
-        let probes = Router::new().route("/health", get(|| async { "ok\n" })).route("/ready", get(answer));
+        let probes = Router::new()
+            .route("/health", get(|| async { "ok\n" }))
+            .route("/started", probe(|reason| is_warning(reason) || is_of_service(reason)))
+            .route("/ready", probe(is_warning));
         match self {
             PortRoutes::Health => probes,
             _ => probes.route("/metrics", get(move || async move { metrics_text(&admin) })),

@@ -90,7 +90,8 @@ pub(super) fn parse_update(update: &v1::WatchUpdate) -> Result<WatchEvent, ApiEr
             holders.map(WatchEvent::Holders).map_err(|malformed| ApiError::bad_answer(&malformed))
         }
         // `None` is an update that only newer managers know. It counts as a heartbeat.
-        Some(Kind::Heartbeat(_) | Kind::Renew(_) | Kind::Journal(_)) | None => Ok(WatchEvent::Heartbeat),
+        Some(Kind::Heartbeat(_) | Kind::Renew(_) | Kind::Journal(_) | Kind::Replicas(_) | Kind::Drain(_))
+        | None => Ok(WatchEvent::Heartbeat),
     }
 }
 

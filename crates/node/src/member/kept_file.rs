@@ -46,7 +46,7 @@ impl KeptFile {
             Ok(Some(Ok(()))) => (self.is_outdated, self.has_failed) = (false, false),
             Ok(Some(Err(error))) if !std::mem::replace(&mut self.has_failed, true) => {
                 let why = error.explain();
-                tracing::warn!(code = %why.code, %why, "cannot store what a restore of the managers would need; trying again");
+                tracing::warn!(path = %self.path.display(), code = %why.code, %why, "cannot store a message of the managers; trying again");
             }
             _ => {}
         }

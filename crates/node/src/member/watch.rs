@@ -23,6 +23,7 @@ use crate::member::events::{CredentialEvent, Enforced, WatchEvent, parse_update}
 use crate::member::gaps;
 use crate::member::journal::Journal;
 use crate::member::kept_file::KeptFile;
+use crate::member::services::Services;
 
 /// The longest pause between attempts, so that a manager that is back is found soon, even after a long
 /// absence.
@@ -65,7 +66,7 @@ pub(crate) async fn run(
     events: mpsc::Sender<CredentialEvent>,
     mut enforced: watch::Receiver<Enforced>,
     mut clocks: ClockCheck,
-    own: Reported,
+    (own, mut services): (Reported, Services),
     stop: CancellationToken,
 ) {
     let mut failures = 0;
@@ -81,10 +82,11 @@ pub(crate) async fn run(
         let ended = tokio::select! {
             () = stop.cancelled() => break,
             ended = watch_once(
-                &api, &credentials, &events, &mut enforced, (&mut clocks, &mut journal), &own, &mut attempts,
+                &api, &credentials, &events, &mut enforced, (&mut clocks, &mut journal, &mut services), &own, &mut attempts,
             ) => ended,
         };
         journal.save().await;
+        services.save().await;
         let error = match ended {
             // Reopen under the new certificate, from the current epoch.
             StreamEnd::IdentityChanged => continue,
@@ -130,6 +132,7 @@ pub(crate) async fn run(
         api.redial();
     }
     journal.save_all().await;
+    services.save().await;
 }
 
 /// Returns the revocations that a backup is most likely to lack.
@@ -178,7 +181,7 @@ async fn watch_once(
     credentials: &Credentials,
     events: &mpsc::Sender<CredentialEvent>,
     enforced: &mut watch::Receiver<Enforced>,
-    (clocks, journal): (&mut ClockCheck, &mut Journal),
+    (clocks, journal, services): (&mut ClockCheck, &mut Journal, &mut Services),
     Reported { installation, dependents, traffic, state, .. }: &Reported,
     attempts: &mut Attempts,
 ) -> StreamEnd {
@@ -260,6 +263,10 @@ async fn watch_once(
     let send = async |report| {
         let _ = reports.send(report).await;
     };
+    // Before the connections, which the manager sums up by service.
+    if let Some(first) = services.report(&stream.address()).await {
+        send(v1::WatchReport { services: Some(first), ..report(reported.epoch, 0) }).await;
+    }
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -269,6 +276,7 @@ async fn watch_once(
             }
             _ = checks.tick() => {
                 journal.save().await;
+                services.save().await;
                 let expiring = credentials.expiring_peers(HOLDERS_AT_ONCE);
                 let gaps = changed(&mut reported_gaps, gaps::report(credentials, state));
                 if expiring.is_empty() && gaps.is_none() {
@@ -286,6 +294,10 @@ async fn watch_once(
                 if kept.is_some() {
                     send(v1::WatchReport { kept, ..report(reported.epoch, 0) }).await;
                 }
+            }
+            Ok(()) = services.reports.changed() => {
+                let services = services.report(&stream.address()).await;
+                send(v1::WatchReport { services, ..report(reported.epoch, 0) }).await;
             }
             Ok(()) = traffic.changed() => {
                 let traffic = traffic.borrow_and_update().clone();
@@ -313,6 +325,14 @@ async fn watch_once(
                                 if has_receipts {
                                     journal.save().await;
                                 }
+                                continue;
+                            }
+                            Some(v1::watch_update::Kind::Replicas(list)) => {
+                                services.update(list);
+                                continue;
+                            }
+                            Some(v1::watch_update::Kind::Drain(request)) => {
+                                services.drain(&request);
                                 continue;
                             }
                             _ => {}

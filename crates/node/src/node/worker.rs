@@ -21,6 +21,7 @@ use crate::member::dependents::Dependents;
 use crate::member::enrol::{EnrolOptions, Enrolled, JoinMethod, enrol_by, learned};
 use crate::member::events::{EVENTS_QUEUED_MAX, Enforced};
 use crate::member::kept_file::KeptFile;
+use crate::member::services::Services;
 use crate::member::watch::{Reported, run as watch_managers};
 use crate::proxy::{self, StaleGate};
 use crate::spec::{OnStale, Staleness};
@@ -105,8 +106,9 @@ impl NodeBuilder<ForWorker> {
         let enforced = Enforced { epoch: credentials.current().epoch(), ..Enforced::default() };
         let (enforced, reports) = watch::channel(enforced);
         let clocks = ClockCheck::new(credentials.clone(), metrics.clone());
-        let [journal, receipts, lists] = [names::JOURNAL, names::RECEIPTS, names::LISTS]
-            .map(|name| KeptFile::new(identity_dir.path().join(name), node.handover.ownership.clone()));
+        let [journal, receipts, lists, replicas] =
+            [names::JOURNAL, names::RECEIPTS, names::LISTS, names::REPLICAS]
+                .map(|name| KeptFile::new(identity_dir.path().join(name), node.handover.ownership.clone()));
         let dependents =
             Dependents::new(api.clone(), credentials.clone(), metrics.clone(), lists, stop.clone());
         node.member
@@ -153,6 +155,11 @@ impl NodeBuilder<ForWorker> {
         let publishing =
             proxy::traffic::publish(Arc::downgrade(&node.proxy), reporting, publishing, credentials.now());
         tasks.spawn(watch_stop.clone().run_until_cancelled_owned(publishing));
+        let (offering, offers) = watch::channel(None);
+        let offering = proxy::traffic::offers::publish(Arc::downgrade(&node.proxy), offering);
+        tasks.spawn(watch_stop.clone().run_until_cancelled_owned(offering));
+        let directory = node.proxy.read().await.directory();
+        let services = Services::load(offers, directory, replicas, Arc::downgrade(&node.proxy)).await;
         let trusted = credentials.clone();
         tasks.spawn(watch_managers(
             api,
@@ -160,7 +167,16 @@ impl NodeBuilder<ForWorker> {
             events.clone(),
             reports,
             clocks,
-            Reported { installation, dependents, traffic, state: reported_state, kept: [journal, receipts] },
+            (
+                Reported {
+                    installation,
+                    dependents,
+                    traffic,
+                    state: reported_state,
+                    kept: [journal, receipts],
+                },
+                services,
+            ),
             watch_stop,
         ));
         tasks.spawn(async move {

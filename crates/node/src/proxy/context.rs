@@ -6,18 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::error_code;
+use certus_pki::{UnixTime, error_code};
 use certus_runtime::metrics::Metrics;
 use certus_runtime::net::listen::sockets::Inherited;
 use certus_runtime::net::listen::{Socket, Wildcard, bound_at, open_all_as};
 use certus_tls::{Admission, Credentials, explain_source};
 use certus_transport::e2e::AgentKey;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::proxy::credentials::credential_store::CredentialStore;
 use crate::proxy::credentials::stale_gate::StaleGate;
+use crate::proxy::directory::Directory;
 use crate::proxy::error::ProxyError;
 use crate::proxy::plaintext_clients::PlaintextClients;
 use crate::proxy::postgres_sessions::PostgresSessions;
@@ -30,6 +32,8 @@ use crate::report::links::Links;
 pub(crate) const ALPN: &[u8] = b"certus/1";
 /// The ALPN protocol of a stream with an end-to-end session.
 pub(crate) const ALPN_E2E: &[u8] = b"certus-e2e/1";
+/// As [`ALPN`], but the listener first sends two bytes: zero if its service has accepted the connection, or an error code.
+pub(crate) const ALPN_CONFIRMED: &[u8] = b"certus-confirmed/1";
 /// How long the orderly end of a connection may take: the peer may be gone.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -58,6 +62,10 @@ pub struct ProxyContext {
     pub(crate) postgres_sessions: PostgresSessions,
     /// The counts for the reports to the managers.
     pub(crate) links: Arc<Links>,
+    /// The replicas of the services that the peers call.
+    pub(crate) directory: Directory,
+    /// The state that the listeners with `health` share.
+    pub(crate) availability: Arc<Availability>,
     /// The tasks of dialed HTTP/2 connections, which still send data after their streams have ended.
     pub(crate) h2_drivers: TaskTracker,
 }
@@ -82,6 +90,8 @@ impl ProxyContext {
             bearer_keys: SharedKeys::default(),
             postgres_sessions: PostgresSessions::default(),
             links: Arc::default(),
+            directory: Directory::default(),
+            availability: Arc::default(),
             h2_drivers: TaskTracker::new(),
         }
     }
@@ -140,6 +150,14 @@ impl ProxyContext {
         tracing::info!(name, address = bound_at(&sockets), "listening");
         Ok((sockets, bound))
     }
+}
+
+/// The state that the listeners with `health` share.
+#[derive(Default)]
+pub(crate) struct Availability {
+    pub(crate) drained_since: Mutex<Option<UnixTime>>,
+    /// Notified when the managers need a new report.
+    pub(crate) changed: Notify,
 }
 
 /// A listener or peer that a reload can replace by another at the same address. Clones see the same one.

@@ -3,6 +3,12 @@
 pub(crate) mod dial;
 pub(crate) mod outbound;
 
+mod choice;
+pub(crate) mod entries;
+mod failover;
+mod replica;
+mod replicas;
+
 pub(crate) mod h2;
 pub(crate) mod pool;
 pub(crate) mod quic;

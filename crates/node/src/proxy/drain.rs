@@ -1,5 +1,5 @@
 //! Drains a proxy before its process ends: open connections are asked to end, while new clients are served
-//! here or by the next process.
+//! here or by the next process. Also drains its replicas on an operator's command.
 
 use std::time::Duration;
 
@@ -38,6 +38,29 @@ impl<E> Running<E> {
 }
 
 impl Proxy {
+    /// Makes the listeners with `health` refuse new calls, or accept them again. Open connections stay unless `close_idle`
+    /// is set, because a slow call can look idle.
+    pub(crate) fn set_drained(&self, is_drained: bool, close_idle: bool) {
+        let availability = &self.context.availability;
+        let mut since = availability.drained_since.lock();
+        let replicas = Vec::from_iter(self.listeners.iter().filter(|one| one.current.get().health.is_some()));
+        if is_drained && close_idle {
+            for running in &replicas {
+                running.connections.drain(&running.shutdown, running.shutdown.idle_time);
+            }
+        }
+        if since.is_some() == is_drained || is_drained && replicas.is_empty() {
+            return;
+        }
+        *since = is_drained.then(|| self.context.wallet.own().now());
+        if is_drained {
+            tracing::info!("drained: the listeners of services refuse new calls");
+        } else {
+            tracing::info!("no longer drained");
+        }
+        availability.changed.notify_one();
+    }
+
     /// Returns duplicates of the listening sockets.
     pub(crate) fn listening(&self) -> Vec<Listening> {
         self.open_sockets().flat_map(Open::again).collect()

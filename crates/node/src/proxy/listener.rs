@@ -1,6 +1,7 @@
 //! Listeners: they accept connections, authenticate the client and forward to the service.
 
 pub(crate) mod handshake;
+pub(crate) mod health;
 pub(crate) mod inbound;
 mod serve;
 

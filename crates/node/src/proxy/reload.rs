@@ -98,7 +98,7 @@ impl Proxy {
             done.changed += 1;
             let running = &mut self.peers[next.index];
             replaced_peers.extend(running.replace(endpoint.clone()));
-            if endpoint.dialer.spec.listen.is_none() {
+            if endpoint.spec.listen.is_none() {
                 // A link is opened anew.
                 running.shutdown.closing.cancel();
                 running.shutdown = self.shutdown.child();
@@ -117,13 +117,14 @@ impl Proxy {
         new_peers.into_iter().for_each(|bound| self.serve_peer(bound));
         self.context.wallet.retain(&wanted_credentials).await;
         self.context.links.changed.notify_one();
+        self.context.availability.changed.notify_one();
         Ok(done)
     }
 
     /// Returns the specifications of the credentials in use.
     fn wanted_credentials(&self) -> Vec<CredentialSpec> {
         let listeners = currents(&self.listeners).map(|one| CredentialSpec::by_listener(&one.spec));
-        let peers = currents(&self.peers).map(|one| CredentialSpec::by_peer(&one.dialer.spec));
+        let peers = currents(&self.peers).map(|one| CredentialSpec::by_peer(&one.spec));
         listeners.chain(peers).collect()
     }
 
@@ -160,7 +161,7 @@ impl Proxy {
         let mut next = Vec::new();
         let mut new = Vec::new();
         for spec in specs {
-            let compare = |known: &Outbound| Match::of_peer(&known.dialer.spec, &spec);
+            let compare = |known: &Outbound| Match::of_peer(&known.spec, &spec);
             match best_match(currents(&self.peers), &indices(&next), compare) {
                 Some((index, Match::Equal)) => {
                     // The node's own certificate may have changed, and must still suit this peer.
@@ -215,7 +216,7 @@ impl<E: Replaceable> Replaced<E> {
 /// Sets the owner, group and mode of the Unix sockets of `peers`.
 fn set_socket_access(mut peers: impl Iterator<Item = Arc<Outbound>>) -> Result<(), ProxyError> {
     peers.try_for_each(|peer| {
-        let spec = &peer.dialer.spec;
+        let spec = &peer.spec;
         let outcome = spec.socket().map_or(Ok(()), |path| set_access(path, &spec.socket_access));
         outcome.map_err(|why| ProxyError::Host { name: spec.name.clone(), why })
     })

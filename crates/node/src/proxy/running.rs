@@ -54,7 +54,7 @@ impl Proxy {
     /// Returns the bound address of the listener with this name, or else of the peer with this name.
     pub fn bound(&self, name: &str) -> Option<SocketAddr> {
         let listener = self.listeners.iter().find(|running| running.current.get().spec.name == name);
-        let peer = || self.peers.iter().find(|running| running.current.get().dialer.spec.name == name);
+        let peer = || self.peers.iter().find(|running| running.current.get().spec.name == name);
         listener.map_or_else(|| peer().and_then(|running| running.bound), |running| running.bound)
     }
 
@@ -62,8 +62,7 @@ impl Proxy {
     pub(crate) fn all_bound(&self) -> Vec<(String, SocketAddr)> {
         let listeners =
             self.listeners.iter().map(|running| (running.current.get().spec.name.clone(), running.bound));
-        let peers =
-            self.peers.iter().map(|running| (running.current.get().dialer.spec.name.clone(), running.bound));
+        let peers = self.peers.iter().map(|running| (running.current.get().spec.name.clone(), running.bound));
         listeners.chain(peers).filter_map(|(name, bound)| Some((name, bound?))).collect()
     }
 
@@ -128,7 +127,7 @@ impl Proxy {
         // Those that were cut at the deadline have reported it.
         let have_streams_finished = Instant::now() < deadline;
         for peer in &self.peers {
-            peer.current.get().dialer.close().await;
+            peer.current.get().close().await;
         }
         self.context.h2_drivers.close();
         let is_late = tokio::time::timeout_at(deadline, self.context.h2_drivers.wait()).await.is_err();

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Rejection, error_code};
-use certus_tls::{Client, ConnectionInfo, Credentials, Server};
+use certus_tls::{ConnectionInfo, Credentials, Server};
 use tokio::task::spawn_blocking;
 
 use crate::proxy::credentials::credential_store::{CredentialSpec, CredentialStore, IssuedContext};
 use crate::proxy::credentials::crls::ListHistory;
 use crate::proxy::credentials::matching::{Match, best_match};
-use crate::proxy::dialer::dial::Dialer;
+use crate::proxy::dialer::entries::Entries;
 use crate::proxy::dialer::outbound::Outbound;
 use crate::proxy::error::ProxyError;
 use crate::proxy::listener::inbound::Inbound;
@@ -40,7 +40,7 @@ pub(crate) struct LiveEndpoints {
 #[derive(Default)]
 struct Comparison {
     listeners: Vec<(Arc<Inbound>, Option<NextListener>)>,
-    peers: Vec<(Arc<Outbound>, Option<Arc<Client>>)>,
+    peers: Vec<(Arc<Outbound>, Option<Arc<Entries>>)>,
 }
 
 #[derive(Clone)]
@@ -104,10 +104,10 @@ impl LiveEndpoints {
         used.clear();
         for spec in peers {
             let credentials = credentials(store, &spec.name, &CredentialSpec::by_peer(spec)).await?;
-            let compare = |known: &Outbound| Match::of_peer(&known.dialer.spec, spec);
+            let compare = |known: &Outbound| Match::of_peer(&known.spec, spec);
             let Some((index, _)) = best_match(currents(&self.peers), &used, compare) else { continue };
             used.push(index);
-            let next = Arc::new(Dialer::client(spec, credentials));
+            let next = Arc::new(Entries::new(spec, &credentials));
             let live = self.peers[index].iter();
             comparison.peers.extend(live.map(|endpoint| (endpoint.clone(), Some(next.clone()))));
         }
@@ -148,12 +148,11 @@ impl Comparison {
             }
         }
         for (endpoint, next) in &self.peers {
-            let spec = &endpoint.dialer.spec;
-            let client = &endpoint.dialer.client;
-            let live = client.connections();
+            let spec = &endpoint.spec;
+            let live = endpoint.entries().connections();
             match next {
                 None => shadow.refuse_all(live, &is_removed("peer", &spec.name)),
-                Some(next) => shadow.add(live.len(), next.shadow(client)),
+                Some(next) => shadow.add(live.len(), endpoint.entries().rejected_by(next)),
             }
         }
         shadow

@@ -16,7 +16,6 @@ use tokio_util::task::TaskTracker;
 use crate::proxy::accept::{AcceptLoop, ConnectionHandler};
 use crate::proxy::context::{Current, ProxyContext};
 use crate::proxy::credentials::credential_store::CredentialSpec;
-use crate::proxy::dialer::dial::Dialer;
 use crate::proxy::dialer::outbound::Outbound;
 use crate::proxy::dialer::unix_socket;
 use crate::proxy::error::ProxyError;
@@ -99,7 +98,7 @@ pub(crate) async fn bind_peer(
     ports: &Ipv4Ports,
 ) -> Result<BoundPeer, ProxyError> {
     let outbound = new_outbound(context, spec).await?;
-    let spec = &outbound.dialer.spec;
+    let spec = &outbound.spec;
     let local = if let Some(path) = spec.socket() {
         let bound = unix_socket::bind(path, &spec.socket_access, &context.inherited).await;
         let listener = bound.map_err(|why| ProxyError::Host { name: spec.name.clone(), why })?;
@@ -137,7 +136,7 @@ pub(crate) async fn new_inbound(context: &ProxyContext, spec: ListenerSpec) -> R
 pub(crate) async fn new_outbound(context: &ProxyContext, spec: PeerSpec) -> Result<Outbound, ProxyError> {
     validate::check_peer(&spec)?;
     let credentials = credentials_for(context, &spec.name, &CredentialSpec::by_peer(&spec)).await?;
-    Ok(Outbound::new(Dialer::new(spec, credentials, context.clone())))
+    Ok(Outbound::new(spec, &credentials, context.clone()))
 }
 
 pub(crate) async fn credentials_for(

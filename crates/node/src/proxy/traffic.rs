@@ -1,6 +1,8 @@
 //! The report that a node sends to the managers: its listeners and peer entries, and its links with their live
 //! connections.
 
+pub(crate) mod offers;
+
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -10,15 +12,17 @@ use certus_pki::defaults::REPORT_INTERVAL;
 use certus_pki::{CertId, KeyPolicy, UnixTime};
 use certus_runtime::clock::duration;
 use certus_tls::LiveConnection;
+use certus_wire::status::explanation_to_wire;
 use certus_wire::traffic::{REPORT_BYTES_MAX, bound, condition_to_wire, serial_end};
 use certus_wire::v1;
 use tokio::sync::{RwLock, watch};
 use tokio::time::Instant;
 
-use crate::proxy::dialer::dial::{Dialer, accept_policy, party_of};
+use crate::proxy::dialer::dial::party_of;
+use crate::proxy::dialer::entries::Entry;
 use crate::proxy::listener::inbound::Inbound;
 use crate::proxy::running::Proxy;
-use crate::spec::{E2e, Mtls, PeerId, TlsSpec, Transport};
+use crate::spec::{E2e, Mtls, TlsSpec, Transport};
 
 /// The name of the dialer by which a node calls its managers.
 const MANAGERS: &str = "managers";
@@ -72,8 +76,7 @@ impl Proxy {
         let mut links = self.context.links.current(own.now());
         for LiveConnection { name, is_dialed, peer, cert, kept_by, .. } in own.registry().reported(own.now())
         {
-            let entry =
-                outbound.iter().map(|one| &one.dialer.spec).find(|spec| is_dialed && spec.name == *name);
+            let entry = outbound.iter().map(|one| &one.spec).find(|spec| is_dialed && spec.name == *name);
             if is_dialed && *name == *MANAGERS && entry.is_none_or(|entry| entry.id.to_string() != peer) {
                 continue;
             }
@@ -82,23 +85,25 @@ impl Proxy {
             count(link, cert, kept_by);
         }
         // No success can end the failure of a listener or peer entry that is gone, or that has another party now.
-        let is_configured = |dialed, name: &str, peer: &str| match dialed {
-            true => outbound.iter().map(|one| &one.dialer.spec).any(|spec| {
-                spec.name == name
-                    && (party_of(spec, None) == peer
-                        || spec.id == PeerId::ByName && peer.starts_with("spiffe://"))
-            }),
-            false => inbound.iter().any(|(one, _)| one.spec.name == name),
-        };
         let links = links.into_iter().map(|((dialed, name, peer), link)| {
-            let failing = link.failing && is_configured(dialed, &name, &peer);
+            let failing = match dialed {
+                true => {
+                    !link.failures.is_empty()
+                        && outbound
+                            .iter()
+                            .any(|one| one.spec.name == name && one.is_failing(&peer, link.failing))
+                }
+                false => link.failing && inbound.iter().any(|(one, _)| one.spec.name == name),
+            };
             v1::Link { dialed, name, peer, failing, ..link }
         });
         let mut links: Vec<v1::Link> = links.collect();
         // The last ones may become sums.
         links.sort_by_key(|link| Reverse((link.peer.starts_with("spiffe://"), link.failing, link.live > 0)));
         let listeners = inbound.iter().map(|(one, bound)| of_listener(one, bound.map(|at| at.to_string())));
-        let endpoints = listeners.chain(outbound.iter().map(|one| of_peer(&one.dialer))).collect();
+        let entries =
+            outbound.iter().flat_map(|one| one.entries().all().iter().map(|entry| of_peer(entry, one.since)));
+        let endpoints = listeners.chain(entries).collect();
         let mut traffic =
             v1::Traffic { links, endpoints, since: since.secs(), tells_kept: true, ..v1::Traffic::default() };
         bound(&mut traffic, REPORT_BYTES_MAX);
@@ -124,7 +129,7 @@ fn count(link: &mut v1::Link, cert: Option<CertId>, kept_by: Option<String>) {
     }
 }
 
-fn of_listener(Inbound { spec, since, .. }: &Inbound, bound: Option<String>) -> v1::Endpoint {
+fn of_listener(Inbound { spec, since, health, .. }: &Inbound, bound: Option<String>) -> v1::Endpoint {
     let allow = if spec.bearer.is_some() { spec.allow.requiring_tokens() } else { spec.allow.clone() };
     let (endpoint, settings) = of_tls(&spec.tls);
     let settings = v1::EndpointSettings {
@@ -138,6 +143,8 @@ fn of_listener(Inbound { spec, since, .. }: &Inbound, bound: Option<String>) -> 
         without_sessions: spec.e2e == E2e::Never,
         needs_proxy_header: spec.proxy_protocol.accept,
         asks_no_certificate: spec.tls.mtls == Mtls::Off,
+        service: spec.service.as_ref().map(ToString::to_string).unwrap_or_default(),
+        down: health.as_ref().and_then(|health| health.down()).map(|down| explanation_to_wire(&down.why)),
         is_permissive: matches!(spec.tls.mtls, Mtls::Permissive { .. }),
         ..settings
     };
@@ -155,9 +162,8 @@ fn of_listener(Inbound { spec, since, .. }: &Inbound, bound: Option<String>) -> 
     }
 }
 
-fn of_peer(Dialer { spec, since, context, .. }: &Dialer) -> v1::Endpoint {
+fn of_peer(Entry { spec, policy, .. }: &Entry, since: UnixTime) -> v1::Endpoint {
     let (endpoint, settings) = of_tls(&spec.tls);
-    let policy = accept_policy(spec, context.wallet.own());
     let settings = v1::EndpointSettings {
         since: since.secs(),
         carries_data: spec.listen.is_some(),
@@ -172,7 +178,7 @@ fn of_peer(Dialer { spec, since, context, .. }: &Dialer) -> v1::Endpoint {
     v1::Endpoint {
         dialed: true,
         name: spec.name.clone(),
-        transport: spec.transport.to_string(),
+        transport: if spec.follows_transport { String::new() } else { spec.transport.to_string() },
         address: spec.address.clone(),
         peer: party_of(spec, None),
         other_trust: endpoint.other_trust || spec.plaintext || spec.intermediary,

@@ -63,5 +63,7 @@ pub const REFUSED: &str = "refused";
 pub const JOURNAL: &str = "journal";
 /// The origins of its certificates, sealed.
 pub const RECEIPTS: &str = "receipts";
+/// The last known replicas of the services that a worker calls.
+pub const REPLICAS: &str = "replicas";
 /// The revocation lists that it has last given to other programs.
 pub const LISTS: &str = "lists";

@@ -71,6 +71,12 @@ pub const SILENCE_MAX: Lifetime = Lifetime::from_secs(30);
 pub const REPORT_INTERVAL: Lifetime = Lifetime::from_secs(10);
 /// The most rows in such a report.
 pub const REPORT_ROWS_MAX: usize = 200;
+/// The most listeners of one node that check their service.
+pub const OFFERED_MAX: usize = 50;
+/// The most services that one worker calls.
+pub const CALLED_MAX: usize = 500;
+/// The most replicas of one service that a caller gets.
+pub const REPLICAS_MAX: usize = 1_000;
 /// The time after which the webhook is told again of a critical alarm that lasts.
 pub const ALARM_REPEAT: Lifetime = Lifetime::from_secs(3_600);
 /// The port of `certus dashboard` on loopback.
@@ -318,6 +324,9 @@ table! {
     "peer, and a listener's service: connections that are opened at once", DIALS_AT_ONCE, "the peer's `limits.handshakes`; a service: fixed", "further clients wait for their turn";
     "listener: connections that are opened at once to a service on loopback or a Unix socket", LOCAL_DIALS_AT_ONCE, "fixed", "more would only compete for the service's backlog";
     "peer, and a listener's service: attempts for one client", DIAL_ATTEMPTS_MAX, "fixed", "only before the client's first byte is sent";
+    "listeners of a node with `service` or `health`", OFFERED_MAX, "fixed", "the report of its services fits into one request";
+    "peers of a worker with `service`", CALLED_MAX, "fixed", "they are part of that report";
+    "replicas of a service that a caller uses", REPLICAS_MAX, "fixed", "each change sends the whole list to each caller";
     "h2 and quic: round trip of a long link", format!("{LONG_LINK_MILLIS} ms"), "fixed", "below it, a stream buffers at most 1 MiB";
     "h2 and quic: window of a stream on a long link", format!("{} MiB", LONG_LINK_WINDOW >> 20), "fixed", "200 MB/s at a round trip of 80 ms";
     "h2 and quic: unread data of a connection on a long link", format!("{} MiB", LONG_LINK_BUDGET >> 20), "1 MiB more for each of `limits.streams` above 100", "only readers that lag use this memory";

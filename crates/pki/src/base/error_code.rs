@@ -212,6 +212,14 @@ codes! {
     IDLE_TIMEOUT = 3112;
     /// A caller sent data to a listener without `forward`.
     NO_SERVICE = 3113;
+    /// A replica is drained.
+    DRAINED = 3114;
+    /// A service has no healthy replica.
+    NO_REPLICA = 3115;
+    /// A listener is not a replica of the service that it offers, or that its caller asks for.
+    NOT_A_REPLICA = 3116;
+    /// A replica of a service is down.
+    REPLICA_DOWN = 3117;
     /// The revocations are stale: no manager was reachable for too long.
     TRUST_STALE = 3120;
     /// An ACME CA issued no certificate.

@@ -86,6 +86,12 @@ impl AcceptPolicy {
         AcceptPolicy { grace: Some(if grace > GRACE_MAX { GRACE_MAX } else { grace }), ..self }
     }
 
+    /// Returns the policy for a node of `cluster`; see [`Allow::in_cluster`].
+    #[must_use]
+    pub fn in_cluster(self, cluster: &ClusterName) -> AcceptPolicy {
+        AcceptPolicy { allow: self.allow.in_cluster(cluster), ..self }
+    }
+
     /// Returns the condition for peers.
     pub fn allow(&self) -> &Allow {
         &self.allow

@@ -13,7 +13,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::net::{TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::resolve::{Unresolved, interleave_families, is_unresolved, resolve_hint, with_addresses};
+use super::resolve::{Unresolved, interleave_families, is_unresolved, resolve, resolve_hint, with_addresses};
 use crate::clock::jitter;
 
 /// How long an attempt runs before the next one begins beside it (RFC 8305 5).
@@ -112,6 +112,19 @@ async fn open_from(source: Option<IpAddr>, address: SocketAddr) -> io::Result<Tc
 /// `failed`.
 pub async fn first_of<C, T, E, F>(
     candidates: impl IntoIterator<Item = C>,
+    attempt: impl FnMut(C) -> F,
+    failed: &mut Vec<E>,
+) -> Option<T>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    first_with_delay(candidates, ATTEMPT_DELAY, attempt, failed).await
+}
+
+/// Calls `attempt` like [`first_of`], with another delay.
+pub async fn first_with_delay<C, T, E, F>(
+    candidates: impl IntoIterator<Item = C>,
+    delay: Duration,
     mut attempt: impl FnMut(C) -> F,
     failed: &mut Vec<E>,
 ) -> Option<T>
@@ -127,7 +140,7 @@ where
             None => {}
         }
         let ended = match waiting.peek() {
-            Some(_) => timeout(ATTEMPT_DELAY, trying.next()).await.ok().flatten(),
+            Some(_) => timeout(delay, trying.next()).await.ok().flatten(),
             None => trying.next().await,
         };
         match ended {
@@ -165,6 +178,17 @@ pub async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
     let tcp = connect(address, TCP_CONNECT_TIMEOUT).await?;
     tune(&tcp);
     Ok(tcp)
+}
+
+/// Returns this machine's address on the way to `address`, `HOST:PORT`, for a socket that is bound to `wildcard`. Sends
+/// nothing.
+pub async fn source_towards(address: &str, wildcard: IpAddr) -> Option<IpAddr> {
+    let source = |target: SocketAddr| {
+        let socket = std::net::UdpSocket::bind((wildcard, 0)).ok()?;
+        socket.connect(target).ok()?;
+        Some(socket.local_addr().ok()?.ip().to_canonical())
+    };
+    resolve(address).await.ok()?.into_iter().find_map(source)
 }
 
 /// Disables Nagle's algorithm, which delays small answers by 40 ms, and enables keepalive probes, which

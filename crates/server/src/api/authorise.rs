@@ -97,6 +97,8 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/TestRules", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/CompanyRoot", Requirement::Grant(Grant::Admin)),
     ("/certus.v1.Cluster/ListBlocks", Requirement::Grant(Grant::Read)),
+    ("/certus.v1.Cluster/ListServices", Requirement::Grant(Grant::Read)),
+    ("/certus.v1.Cluster/Drain", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Quorum/Replicate", Requirement::Manager),
     ("/certus.v1.Quorum/Snapshot", Requirement::Manager),
     ("/certus.v1.Quorum/Propose", Requirement::Manager),
@@ -115,6 +117,8 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Quorum/Outbox", Requirement::Manager),
     ("/certus.v1.Quorum/UseRootKey", Requirement::Manager),
     ("/certus.v1.Quorum/Stopping", Requirement::Manager),
+    ("/certus.v1.Quorum/FollowDirectory", Requirement::Manager),
+    ("/certus.v1.Quorum/DrainHere", Requirement::Manager),
 ];
 
 /// The calls that a node with an expired certificate may make: its renewal, the return of its journal, and for a manager Raft messages.

@@ -67,6 +67,27 @@ impl v1::cluster_server::Cluster for Cluster {
         Ok(Response::new(reports::of_node(&self.context, &node).await))
     }
 
+    async fn list_services(&self, request: Request<v1::ListServicesRequest>) -> Answer<v1::ServiceList> {
+        let v1::ListServicesRequest { service, node } = request.get_ref();
+        if !node.is_empty() {
+            self.catch_up_for(node).await?;
+            return Ok(Response::new(super::directory::of_node(&self.context, &self.find_node(node)?)));
+        }
+        if !service.is_empty() {
+            certus_wire::parsed::<certus_pki::ServiceName>("service", service)
+                .map_err(|error| refuse(&error))?;
+        }
+        Ok(Response::new(super::directory::list(&self.context, service)))
+    }
+
+    async fn drain(&self, request: Request<v1::DrainRequest>) -> Answer<v1::DrainReply> {
+        let by = caller_of(&request)?;
+        let mut request = request.get_ref().clone();
+        request.node = self.find_node(&request.node)?.to_string();
+        tracing::info!(node = request.node, %by, drained = request.drained, "an operator has changed whether a worker is drained");
+        Ok(Response::new(super::directory::drain(&self.context, request).await))
+    }
+
     async fn outlook(&self, request: Request<v1::OutlookRequest>) -> Answer<v1::OutlookReply> {
         let connected = self.context.view.connected_everywhere().await;
         let state = &self.context.state;

@@ -52,7 +52,7 @@ impl Observer for Cluster {
             About::Certificate => self.certificate_ending(*kind, subject, alarms).ok(),
             About::Route if failing.contains(subject.as_str()) => None,
             About::Route => self.route_ending(subject, failed, rows.as_ref()?, &seen, alarms).ok(),
-            About::Cluster | About::Task => Some(Ending::of_kind(*kind)),
+            About::Cluster | About::Service | About::Task => Some(Ending::of_kind(*kind)),
         };
         vanished.iter().map(|one| ending(one).unwrap_or(Ending::Pending)).collect()
     }

@@ -21,6 +21,7 @@ use tracing::{debug, info, warn};
 
 use self::watcher::{Watcher, lost_contact, removed_manager};
 use super::auth_layer::RefusedWorker;
+use super::directory::Reporter;
 use super::{Caller, caller_of, identity_of, peer_of, programs, refuse, too_old};
 use crate::admit::{Application, admit, optional_id};
 use crate::context::ManagerContext;
@@ -178,6 +179,13 @@ impl v1::node_server::Node for Node {
                 stream,
                 report_request,
                 journal: Mutex::new(journal),
+                reporter: Reporter {
+                    node: &node,
+                    peer,
+                    from: address.map(|address| address.ip()),
+                    since: context.state.now(),
+                },
+                mailbox: Arc::default(),
                 updates,
             };
             let Err(why) = watcher.run(node_epoch, kept, reports).await;
@@ -189,6 +197,7 @@ impl v1::node_server::Node for Node {
                 must_renew.then_some(&context.identity),
             );
             context.reports.left(&node, stream, context.state.now());
+            context.directory.left(&node.to_string(), stream, context.state.now());
             context.copies.closed(&node, stream);
             info!(%node, why, "watch ended");
         });

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use certus_ca::Command;
 use certus_raft::limits::BATCH_COMMANDS;
 use certus_raft::{ProposeError, sender_of};
-use certus_wire::rpc::Incoming;
+use certus_wire::rpc::{Incoming, Outgoing};
 use certus_wire::v1;
 use certus_wire::v1::proposed::Kind;
+use futures_util::StreamExt;
 use futures_util::future::join_all;
 use tonic::{Request, Response, Status};
 
@@ -209,6 +210,20 @@ impl v1::quorum_server::Quorum for Quorum {
     async fn report_here(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeReport> {
         let node = certus_wire::parsed("name", &request.get_ref().name).map_err(|error| refuse(&error))?;
         Ok(Response::new(self.context.reports.of(&node)))
+    }
+
+    async fn follow_directory(
+        &self,
+        _: Request<v1::FollowDirectoryRequest>,
+    ) -> Answer<Outgoing<v1::DirectoryChanges>> {
+        let changes = crate::state::directory::changes(self.context.directory.clone());
+        Ok(Response::new(Box::pin(
+            changes.take_until(self.context.stopping.clone().cancelled_owned()).map(Ok),
+        )))
+    }
+
+    async fn drain_here(&self, request: Request<v1::DrainRequest>) -> Answer<v1::DrainReply> {
+        Ok(Response::new(v1::DrainReply { is_sent: self.context.directory.drain(request.get_ref()) }))
     }
 
     async fn outbox(&self, _request: Request<v1::OutboxRequest>) -> Answer<v1::WebhookOutbox> {

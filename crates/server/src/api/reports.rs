@@ -104,7 +104,7 @@ async fn flows_within(
 }
 
 /// Returns true if `name` is the identity of a revoked node.
-fn is_revoked(view: &StateView, name: &str) -> Result<bool, StoreError> {
+pub(super) fn is_revoked(view: &StateView, name: &str) -> Result<bool, StoreError> {
     let Ok(node) = name.parse::<SpiffeId>() else { return Ok(false) };
     let record = certus_ca::node(view, &node)?.filter(|record| record.identity == node);
     Ok(record.is_some_and(|record| record.state != NodeState::Active))

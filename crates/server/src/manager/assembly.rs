@@ -38,6 +38,7 @@ use crate::root::offline::OfflineRoot;
 use crate::root::rotation::RootRotator;
 use crate::state::contact::Contact;
 use crate::state::copies::Copies;
+use crate::state::directory::Directory;
 use crate::state::fan_out::FanOut;
 use crate::state::group::{Managers, expired_worker};
 use crate::state::older_data::OlderData;
@@ -182,10 +183,12 @@ impl Handles {
             prepared: Mutex::default(),
         };
 
+        let directory = Arc::<Directory>::default();
         ManagerContext {
             stopping: CancellationToken::new(),
             has_new_issuers: (!has_signed).into(),
-            reports: Reports::default(),
+            reports: Reports::new(directory.clone()),
+            directory,
             fan_out: FanOut::default(),
             pacer: Pacer::default(),
             webhook: Webhook::new(

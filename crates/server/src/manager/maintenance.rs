@@ -14,6 +14,7 @@ use crate::context::ManagerContext;
 use crate::issuing::list_gate::LOOK_MIN;
 use crate::issuing::overdue::watch_deadlines;
 use crate::managers::membership_sync::MembershipSync;
+use crate::state::directory::follow_others;
 use crate::state::features::{FEATURE_POLL_INTERVAL, adopt_features};
 use crate::state::migration;
 
@@ -58,6 +59,12 @@ const TASKS: &[Task] = &[
     |context| Box::pin(MembershipSync::new(context.managers.clone(), context.removal.clone()).run()),
     |context| Box::pin(async move { watch_deadlines(&context.view, &context.metrics).await }),
     |context| Box::pin(async move { sweep_reports(&context).await }),
+    |context| {
+        Box::pin(async move {
+            context.own_certificate.usable().await;
+            follow_others(&context.directory, &context.managers).await;
+        })
+    },
     |context| Box::pin(async move { context.admission.watch_reviews().await }),
     |context| {
         Box::pin(async move {
@@ -125,6 +132,7 @@ async fn sweep_reports(context: &ManagerContext) {
     loop {
         tokio::time::sleep(REPORT_SWEEP_INTERVAL).await;
         context.reports.sweep(context.state.now());
+        context.directory.sweep(context.state.now());
     }
 }
 

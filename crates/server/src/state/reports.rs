@@ -18,6 +18,7 @@ use certus_wire::v1;
 use parking_lot::Mutex;
 use prost::Message;
 
+use super::directory::Directory;
 pub(crate) use merge::merge;
 
 /// Above this sum of encoded bytes, each new report is cut to [`SMALL_BYTES_MAX`]. So large reports displace nobody.
@@ -37,6 +38,8 @@ pub(crate) struct Reports(Mutex<State>);
 
 #[derive(Default)]
 struct State {
+    /// Knows the members of services.
+    directory: Arc<Directory>,
     by_node: HashMap<SpiffeId, Entry>,
     /// The names in all rows, each once: the nodes of a service report the same ones.
     texts: HashSet<Arc<str>>,
@@ -89,6 +92,10 @@ struct Row {
 }
 
 impl Reports {
+    pub(crate) fn new(directory: Arc<Directory>) -> Reports {
+        Reports(Mutex::new(State { directory, ..State::default() }))
+    }
+
     /// Replaces the report of `node`, unless that came by a newer stream.
     pub(crate) fn record(&self, node: &SpiffeId, stream: u64, mut traffic: v1::Traffic, now: UnixTime) {
         let is_full = self.0.lock().bytes > LARGE_BYTES_MAX;
@@ -187,7 +194,8 @@ impl State {
     }
 
     fn name(&mut self, whole: &str) -> Name {
-        Name { whole: self.text(whole), service: self.text(&service_of(whole)) }
+        let service = self.directory.party_of(whole).unwrap_or_else(|| service_of(whole));
+        Name { whole: self.text(whole), service: self.text(&service) }
     }
 
     /// Converts a link. No time is later than `now`: a failure in the future would hide those of other nodes.

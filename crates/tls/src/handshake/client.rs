@@ -27,7 +27,7 @@ use crate::peer_check::verifier::server_verifier;
 use crate::provider::{TimeSource, provider};
 use crate::trust::identity::Identity;
 use crate::trust::pinned_keys::PinnedPeerKeys;
-use crate::trust::snapshot::Snapshot;
+use crate::trust::snapshot::{Snapshot, View};
 
 /// The options of a dialer.
 #[derive(Clone, Debug)]
@@ -80,9 +80,10 @@ pub struct Client {
     built: Mutex<Option<Built>>,
 }
 
-/// A configuration and the snapshot that it was built from.
+/// A configuration, and the snapshot and the policy that it was built from.
 struct Built {
     snapshot: Arc<Snapshot>,
+    accept: Arc<AcceptPolicy>,
     /// The length of the presented chain, which shrinks when a cross-certificate has expired.
     presented: usize,
     config: Arc<ClientConfig>,
@@ -112,6 +113,18 @@ impl Client {
         let mut authorizer = authorizer.named(options.name.clone());
         authorizer.pinned_keys.clone_from(&options.known_keys);
         Client { authorizer: Arc::new(authorizer), options, custom_verifier, built: Mutex::new(None) }
+    }
+
+    /// Returns a dialer for another server under the same policy, which offers `alpn` and resumes its own sessions. Both
+    /// have the same live connections, and a change of the policy applies to both.
+    #[must_use]
+    pub fn fork(&self, alpn: Vec<Vec<u8>>) -> Client {
+        Client {
+            authorizer: self.authorizer.clone(),
+            options: ClientOptions { alpn, ..self.options.clone() },
+            custom_verifier: self.custom_verifier.clone(),
+            built: Mutex::new(None),
+        }
     }
 
     /// Performs the handshake on `io`.
@@ -174,9 +187,7 @@ impl Client {
     /// Replaces the accept policy and discards the sessions that began under the old one. Cuts the
     /// connections that the new one does not accept, and returns them.
     pub fn set_accept(&self, accept: AcceptPolicy) -> Vec<CutRecord> {
-        let cuts = self.authorizer.set_accept(accept);
-        *self.built.lock() = None;
-        cuts
+        self.authorizer.set_accept(accept)
     }
 
     /// Switches to the credentials of `next`, a dialer that replaces this one; see
@@ -209,20 +220,23 @@ impl Client {
     }
 
     /// Returns the rustls configuration for the current snapshot. It is rebuilt, with an empty session store,
-    /// when the identity or the roots change: a resumed session would present the old certificate.
+    /// when the identity, the roots or the policy change: a resumed session would present the old certificate.
     pub(crate) fn config(&self) -> Result<(Arc<ClientConfig>, Option<Arc<Identity>>), HandshakeError> {
-        let snapshot = self.authorizer.view().snapshot;
+        let View { snapshot, accept } = self.authorizer.view();
         let now = (self.authorizer.clock())();
         let presented = snapshot.identity().map_or(0, |own| own.presented(now));
-        let is_current =
-            |built: &&Built| built.presented == presented && built.snapshot.has_same_tls_config(&snapshot);
+        let is_current = |built: &&Built| {
+            built.presented == presented
+                && Arc::ptr_eq(&built.accept, &accept)
+                && built.snapshot.has_same_tls_config(&snapshot)
+        };
         let mut built = self.built.lock();
         if let Some(built) = built.as_ref().filter(is_current) {
             return Ok((built.config.clone(), built.snapshot.identity().cloned()));
         }
         let config = Arc::new(self.build(&snapshot)?);
         let own = snapshot.identity().cloned();
-        *built = Some(Built { snapshot, presented, config: config.clone() });
+        *built = Some(Built { snapshot, accept, presented, config: config.clone() });
         Ok((config, own))
     }
 

@@ -67,6 +67,11 @@ impl QuicConnection {
         data.protocol
     }
 
+    /// Returns the name that the client has asked for (SNI); `None` on the client's side.
+    pub fn requested_name(&self) -> Option<String> {
+        self.connection.handshake_data()?.downcast::<HandshakeData>().ok()?.server_name
+    }
+
     /// Exports 32 bytes of keying material, which only the two ends of this connection know (RFC 8446 7.5).
     pub fn exporter(&self, label: &[u8], context: &[u8]) -> Option<[u8; 32]> {
         let mut output = [0; 32];

@@ -106,6 +106,14 @@ impl<IO> TlsStream<IO> {
         self.tls.get_ref().1.alpn_protocol()
     }
 
+    /// Returns the name that the client has asked for (SNI); `None` on the client's side.
+    pub fn requested_name(&self) -> Option<&str> {
+        match &self.tls {
+            RustlsStream::Server(tls) => tls.get_ref().1.server_name(),
+            RustlsStream::Client(_) => None,
+        }
+    }
+
     /// Returns the byte stream below TLS.
     pub fn get_ref(&self) -> &IO {
         self.tls.get_ref().0.inner()

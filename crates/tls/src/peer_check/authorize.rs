@@ -96,7 +96,7 @@ impl PeerAuthorizer {
             name: Arc::default(),
             registry,
             clock,
-            active: Mutex::new(ActivePolicy { credentials, accept: Arc::new(accept) }),
+            active: Mutex::new(ActivePolicy { accept: in_own_cluster(accept, &credentials), credentials }),
             update_lock: Mutex::new(()),
             purpose,
             anonymous,
@@ -295,7 +295,7 @@ impl PeerAuthorizer {
     /// Replaces the accept policy, and closes the connections that the new one does not accept.
     pub(crate) fn set_accept(&self, accept: AcceptPolicy) -> Vec<CutRecord> {
         let _updating = self.update_lock.lock();
-        let accept = Arc::new(accept);
+        let accept = in_own_cluster(accept, &self.active.lock().credentials);
         self.active.lock().accept = accept.clone();
         self.registry.recheck_policy(self.endpoint, &accept, self.view().snapshot.bundle(), self.now())
     }
@@ -384,6 +384,16 @@ impl Drop for PeerAuthorizer {
     fn drop(&mut self) {
         self.registry.remove_endpoint(self.endpoint);
     }
+}
+
+/// Binds the services in `accept` to the cluster of `credentials`. With roots of its own, only the identity names that.
+fn in_own_cluster(accept: AcceptPolicy, credentials: &Credentials) -> Arc<AcceptPolicy> {
+    let snapshot = credentials.current();
+    let of_identity = || Some(&snapshot.identity()?.id()?.cluster);
+    Arc::new(match snapshot.bundle().cluster().or_else(of_identity) {
+        Some(cluster) => accept.in_cluster(cluster),
+        None => accept,
+    })
 }
 
 /// Notes the name of a peer whose certificate a trusted CA has signed, but that is revoked or has expired.

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::error_code;
+use certus_pki::{ErrorCode, error_code};
 
 use super::{CLOSE_BROKEN, CLOSE_GOING_AWAY, CLOSE_POLICY, CLOSE_PROTOCOL, CLOSE_TOO_BIG, CLOSE_UNSUPPORTED};
 
@@ -82,6 +82,13 @@ impl Explain for WsError {
                     .fact("status", status)
                     .fact("told", why)
                     .hint("compare path and transport of both sides")
+            }
+            WsError::Refused { status: 503, words }
+                if let Some((code, message)) =
+                    words.strip_prefix("CT-").and_then(|rest| rest.split_once(' '))
+                    && let Ok(code) = code.parse() =>
+            {
+                Diagnostic::new(ErrorCode::from_number(code), message).fact("reported by", "the peer")
             }
             WsError::Refused { words, .. } => {
                 let diagnostic = Diagnostic::new(error_code::STREAM_REFUSED, message);

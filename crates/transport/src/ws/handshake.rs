@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use certus_pki::Diagnostic;
 use http::header::{HeaderMap, HeaderValue, SEC_WEBSOCKET_PROTOCOL};
 use http::{Request, StatusCode};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -115,6 +116,12 @@ struct ValidRequest {
 }
 
 impl<IO: AsyncRead + AsyncWrite + Unpin> Requested<IO> {
+    /// Answers with status 503, and with the code and the message of `why`.
+    pub async fn decline(mut self, why: &Diagnostic) {
+        let refusal = Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("{} {}", why.code, why.message));
+        let _ = timeout(handshake_limit(), refuse(&mut self.io, refusal)).await;
+    }
+
     pub fn token(&self) -> Option<&str> {
         self.request.token.as_ref().map(|token| token.as_str())
     }

@@ -36,17 +36,17 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
         &[
             ("cluster, manager", "Status, settings, root, backups, audit log; the managers"),
             ("login, dashboard", "Get an operator's identity; see the cluster in a browser"),
-            ("node, block", "List and remove nodes; block machines and people"),
-            ("token, approve", "Let nodes and operators join"),
-            ("admit, workload", "OIDC join rules; where workloads may run"),
+            ("service, node", "Services and their replicas; list, drain and remove nodes"),
+            ("token, admit", "Let nodes and operators join: by a token, or by OIDC"),
+            ("approve, block", "Let a machine or a person in, or keep them out"),
         ],
     ),
     (
         "Certificates and keys",
         &[
             ("cert", "Issue, list, show, verify, renew and revoke certificates"),
-            ("ca, key, csr", "A file-based CA, private keys, signing requests"),
-            ("acme, jwt", "ACME certificates and accounts; JSON Web Tokens"),
+            ("ca, key, csr, jwt", "A file-based CA, private keys, signing requests, JWTs"),
+            ("acme, workload", "ACME certificates and accounts; SPIFFE workloads"),
             ("trust, deliver", "Trust a root here; copy certificates to applications"),
         ],
     ),
@@ -60,8 +60,9 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
 ];
 
 /// The commands that call managers or keep data in the user's directory. Only their help has `--manager` and `--home`.
-const OF_CLUSTERS: [&str; 17] = [
+const OF_CLUSTERS: [&str; 18] = [
     "cluster",
+    "service",
     "node",
     "manager",
     "worker",
@@ -157,7 +158,7 @@ fn overview() -> String {
     for (task, commands) in OVERVIEW {
         let _ = write!(text, "\n{task}:");
         for (names, about) in commands {
-            let _ = write!(text, "\n  {names:<18}{about}");
+            let _ = write!(text, "\n  {names:<19}{about}");
         }
     }
     text + "\n\nFor options and examples, run `certus help COMMAND`.\n"

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use certus_client::operator::ManagerClient;
 use certus_client::view::format;
+use certus_pki::ServiceName;
 use certus_pki::jwt::ServiceAccount;
 use certus_pki::{Diagnostic, Grant, Lifetime, error_code};
 use certus_server::api::reach_of;
@@ -224,7 +225,7 @@ fn rule_of(args: AddRule) -> Result<v1::AdmissionRule, Diagnostic> {
             (_, true) => args.name.to_string(),
             _ => format!("{}-{{sub}}", args.name),
         }),
-        names: args.san,
+        names: [args.san, args.member_of].concat(),
         lifetime_secs: args.lifetime.map_or(0, Lifetime::secs),
         ..Default::default()
     };
@@ -297,7 +298,7 @@ fn keep_unnamed(rule: &mut v1::AdmissionRule, former: &v1::AdmissionRule, args: 
     let has_all = |one: &v1::AdmissionRule, other: &v1::AdmissionRule| {
         other.claims.iter().all(|claim| one.claims.contains(claim))
     };
-    // The former grant and Services must not pass to parties that the former rule did not admit.
+    // The former grant, memberships and Services must not pass to parties that the former rule did not admit.
     let admits_no_others = has_all(rule, former);
     if args.grant.is_none() && rule.role == "client" {
         rule.grant = if admits_no_others { former.grant.clone() } else { Grant::Read.to_string() };
@@ -307,12 +308,19 @@ fn keep_unnamed(rule: &mut v1::AdmissionRule, former: &v1::AdmissionRule, args: 
     }
     let is_service = |name: &&String| rule.issuer == KUBERNETES && name.ends_with(".svc");
     let (services, sans): (Vec<_>, Vec<_>) = former.names.iter().partition(is_service);
+    let (memberships, sans): (Vec<_>, Vec<_>) =
+        sans.into_iter().partition(|name| name.ends_with(ServiceName::DOMAIN));
     let (own_sans, own_services) = rule.names.split_at(args.san.len());
+    let (own_memberships, own_services) = own_services.split_at(args.member_of.len());
+    let memberships = match args.member_of.is_empty() && admits_no_others {
+        true => memberships,
+        false => own_memberships.iter().collect(),
+    };
     let sans = if args.san.is_empty() { sans } else { own_sans.iter().collect() };
     let services =
         if args.service.is_empty() && admits_no_others { services } else { own_services.iter().collect() };
     let mut names = Vec::new();
-    for name in sans.into_iter().chain(services) {
+    for name in sans.into_iter().chain(memberships).chain(services) {
         if !names.contains(name) {
             names.push(name.clone());
         }

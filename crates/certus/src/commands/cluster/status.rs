@@ -106,6 +106,8 @@ struct Report {
     faults: Vec<GapData>,
     /// The routes whose last call was refused or has failed.
     routes: Vec<GapData>,
+    /// The services that lack a replica.
+    services: Vec<GapData>,
     /// The steps that an incident or a root rotation has left.
     steps: Vec<StepData>,
     /// True if there is no warning and no critical alarm.
@@ -249,6 +251,9 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         "nodes",
         format!("{} in all, counting operators; {} connected", status.nodes, count(connected, "worker")),
     );
+    if status.service_count > 0 {
+        line("services", format!("{}: certus service list", status.service_count));
+    }
     let behind: Vec<String> = status
         .connected
         .iter()
@@ -265,6 +270,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     for (label, alarms) in [
         ("expired", of_kinds(status, &[Kind::ServiceExpired])),
         ("alert", of_kinds(status, &Kind::GAPS)),
+        ("service", of_kinds(status, &Kind::REPLICAS)),
         ("route", of_kinds(status, &Kind::ROUTES)),
     ] {
         for alarm in alarms.iter().take(GAPS_SHOWN) {
@@ -556,6 +562,7 @@ impl Report {
             gaps: alarms_of(&Kind::GAPS),
             faults: alarms_of(&Kind::TRIALS),
             routes: alarms_of(&Kind::ROUTES),
+            services: alarms_of(&Kind::REPLICAS),
             steps: steps::data(certus_client::view::steps::of(status)),
             healthy: alarms::of(status).iter().all(|alarm| alarm.severity == Severity::Notice),
             webhook: status.webhook.as_ref().map(WebhookData::of),

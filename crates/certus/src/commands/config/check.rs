@@ -179,8 +179,8 @@ impl Report {
                 .workload()
                 .filter(|_| config.node == NodeKind::Worker)
                 .map_or_else(|| peer.id.to_string(), ToString::to_string),
-            transport: peer.transport.to_string(),
-            address: peer.address.clone(),
+            transport: if peer.follows_transport { "any".to_owned() } else { peer.transport.to_string() },
+            address: peer.discovered().map_or_else(|| peer.address.clone(), |_| "the replicas".to_owned()),
             listen: peer.listen.clone(),
             tls: tls(peer.plaintext, &peer.tls, false),
             e2e: e2e(peer.e2e),

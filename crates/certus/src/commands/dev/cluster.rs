@@ -1,4 +1,4 @@
-//! The cluster of `certus dev` and its tour: one manager, two workers and one service on loopback.
+//! The cluster of `certus dev` and its tour: one manager, a caller, a single server and two replicas, on loopback.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -8,7 +8,9 @@ use certus_client::files::{IdentityDir, NodeDir};
 use certus_client::home::{Home, KnownCluster, operator_id};
 use certus_client::operator::ManagerClient;
 use certus_node::{Backend, ForWorker, ListenerSpec, Node, NodeBuilder, PeerSpec, Settings, Transport};
-use certus_pki::{ClusterName, Diagnostic, Explain, JoinToken, NodeId, Role, Root, SpiffeId, error_code};
+use certus_pki::{
+    ClusterName, Diagnostic, Explain, JoinToken, NodeId, Role, Root, ServiceName, SpiffeId, error_code,
+};
 use certus_runtime::clock::system_clock;
 use certus_server::{InitOptions, Manager, ManagerOptions};
 use certus_wire::v1;
@@ -22,6 +24,10 @@ pub(crate) const CLUSTER: &str = "dev";
 pub(crate) const WEB_1: &str = "web-1";
 /// The worker that may use the service.
 pub(crate) const WEB_2: &str = "web-2";
+/// The service with replicas.
+pub(crate) const PAYMENTS: &str = "payments";
+/// Its workers.
+pub(crate) const REPLICAS: [&str; 2] = ["pay-1", "pay-2"];
 
 /// Preferred ports; another one is used if one is taken.
 const API_PORT: u16 = 7443;
@@ -47,6 +53,7 @@ pub(crate) struct DevCluster {
     /// The plain service.
     pub(crate) service: Service,
     workers: Option<(Node, Node)>,
+    replicas: Vec<(Node, Service)>,
 }
 
 impl DevCluster {
@@ -75,24 +82,44 @@ impl DevCluster {
         let root = root.ok_or_else(|| {
             Diagnostic::new(error_code::BAD_MESSAGE, "the manager's trust bundle does not contain its root")
         })?;
-        let service = Service::start(SERVICE_PORT).await?;
-        Ok(DevCluster { dir: dir.to_owned(), home, root, manager, managers, service, workers: None })
+        let service = Service::start(WEB_1, SERVICE_PORT).await?;
+        Ok(DevCluster {
+            dir: dir.to_owned(),
+            home,
+            root,
+            manager,
+            managers,
+            service,
+            workers: None,
+            replicas: Vec::new(),
+        })
     }
 
-    /// Starts both workers, each with its own token.
+    /// Starts all workers, each with its own token.
     pub(crate) async fn join(&mut self) -> Result<(), Diagnostic> {
-        let (start, allowed) = (self.worker(WEB_1).await?, worker(WEB_2)?);
+        let (start, allowed) = (self.worker(WEB_1, None).await?, worker(WEB_2)?);
         let first = on_free_port(LISTENER_PORT, |listen| {
             let (forward, allow) = (Backend::Tcp(self.service.address().to_string()), allowed.clone().into());
             let listener = ListenerSpec::new("web", Transport::Tcp, listen.to_string(), forward, allow);
             start(vec![listener], Vec::new()).start()
         })
         .await?;
-        let (start, expected) = (self.worker(WEB_2).await?, worker(WEB_1)?);
+        let payments: ServiceName = parsed(PAYMENTS)?;
+        for id in REPLICAS {
+            let service = Service::start(id, 0).await?;
+            let (forward, allow) = (Backend::Tcp(service.address().to_string()), allowed.clone().into());
+            let listener =
+                ListenerSpec::new(PAYMENTS, Transport::OF_SERVICES, NOWHERE.to_string(), forward, allow);
+            let start = self.worker(id, Some(&payments)).await?;
+            let node = start(vec![listener.replica_of(payments.clone())], Vec::new()).start().await;
+            self.replicas.push((node.map_err(|error| error.explain())?, service));
+        }
+        let (start, expected) = (self.worker(WEB_2, None).await?, worker(WEB_1)?);
         let second = on_free_port(ENTRANCE_PORT, |listen| {
             let address = bound(&first).to_string();
             let peer = PeerSpec::new("web", expected.clone(), Transport::Tcp, address, listen.to_string());
-            start(Vec::new(), vec![peer]).start()
+            let next = SocketAddr::new(listen.ip(), if listen.port() == 0 { 0 } else { listen.port() + 1 });
+            start(Vec::new(), vec![peer, PeerSpec::of_service(payments.clone(), next.to_string())]).start()
         })
         .await?;
         self.workers = Some((first, second));
@@ -114,6 +141,18 @@ impl DevCluster {
         self.workers.as_ref().map_or(NOWHERE, |(_, second)| bound(second))
     }
 
+    /// Returns the address where web-2 accepts plain connections for the replicas.
+    pub(crate) fn entrance_of_replicas(&self) -> SocketAddr {
+        self.workers.as_ref().and_then(|(_, second)| second.bound(PAYMENTS)).unwrap_or(NOWHERE)
+    }
+
+    /// Ends the last replica without a drain, as a crash would.
+    pub(crate) async fn kill_replica(&mut self) {
+        if let Some((node, _service)) = self.replicas.pop() {
+            node.shutdown_within(Duration::ZERO).await;
+        }
+    }
+
     /// Returns the identity directory of a worker.
     pub(crate) fn files(&self, id: &str) -> IdentityDir {
         IdentityDir::at(self.dir.join(id).join("certs").join(format!("worker-{id}")))
@@ -121,12 +160,17 @@ impl DevCluster {
 
     /// Creates a token for one worker, as the operator. With `replace`, it also admits a worker of this id that
     /// was revoked.
-    pub(crate) async fn token(&self, id: &str, replace: bool) -> Result<JoinToken, Diagnostic> {
+    pub(crate) async fn token(
+        &self,
+        id: &str,
+        member_of: Option<&ServiceName>,
+        replace: bool,
+    ) -> Result<JoinToken, Diagnostic> {
         let request = v1::CreateTokenRequest {
             grant: String::new(),
             role: Role::Worker.to_string(),
             id: Some(id.to_owned()),
-            sans: Vec::new(),
+            sans: member_of.iter().map(|service| service.san().to_string()).collect(),
             ttl_secs: certus_pki::defaults::TOKEN_TTL.secs(),
             uses: 1,
             replace,
@@ -145,6 +189,9 @@ impl DevCluster {
         if let Some((first, second)) = self.workers {
             tokio::join!(second.shutdown_within(DRAIN), first.shutdown_within(DRAIN));
         }
+        for (node, _service) in self.replicas {
+            node.shutdown_within(DRAIN).await;
+        }
         if let Err(error) = self.manager.shutdown().await {
             tracing::warn!(%error, "could not close the manager's store");
         }
@@ -154,13 +201,14 @@ impl DevCluster {
     async fn worker(
         &self,
         id: &str,
+        member_of: Option<&ServiceName>,
     ) -> Result<impl Fn(Vec<ListenerSpec>, Vec<PeerSpec>) -> NodeBuilder<ForWorker> + use<>, Diagnostic> {
         let data = self.dir.join(id);
         let node: NodeId = parsed(id)?;
         let enrolled = NodeDir::open(&data).and_then(|dir| dir.enrolled(Role::Worker));
         let enrolled = enrolled.map_err(|error| error.explain())?;
         // A worker with a certificate needs the token only if it was revoked the last time.
-        let token = self.token(id, enrolled.contains(&node)).await?;
+        let token = self.token(id, member_of, enrolled.contains(&node)).await?;
         let manager = self.manager.address().to_string();
         Ok(move |listeners, peers| {
             let mut settings = Settings::default();

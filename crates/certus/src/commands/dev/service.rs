@@ -1,4 +1,4 @@
-//! The plain HTTP service behind web-1.
+//! A plain HTTP service behind a worker.
 
 use std::net::SocketAddr;
 
@@ -10,8 +10,10 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The body of its responses.
-pub(crate) const GREETING: &str = "hello from web-1";
+/// Returns the body of the responses of the service behind `worker`.
+pub(crate) fn greeting(worker: &str) -> String {
+    format!("hello from {worker}")
+}
 
 /// A running service; stops when this value is dropped.
 pub(crate) struct Service {
@@ -21,7 +23,7 @@ pub(crate) struct Service {
 
 impl Service {
     /// Listens on loopback, on the preferred port if it is free.
-    pub(crate) async fn start(preferred: u16) -> Result<Service, Diagnostic> {
+    pub(crate) async fn start(worker: &str, preferred: u16) -> Result<Service, Diagnostic> {
         let listener = match TcpListener::bind(("127.0.0.1", preferred)).await {
             Ok(listener) => Ok(listener),
             Err(_) => TcpListener::bind(("127.0.0.1", 0)).await,
@@ -32,7 +34,7 @@ impl Service {
         };
         let listener = listener.map_err(cannot)?;
         let address = listener.local_addr().map_err(cannot)?;
-        let router = Router::new().route("/", get(|| async { format!("{GREETING}\n") }));
+        let router = Router::new().route("/", get(greeting(worker) + "\n"));
         let serving = tokio::spawn(http1::serve(listener, router, CancellationToken::new()));
         Ok(Service { address, serving })
     }

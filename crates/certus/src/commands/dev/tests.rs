@@ -81,7 +81,7 @@ async fn a_revocation_is_saved_by_the_command_that_learns_of_it() {
     let dir = tempfile::tempdir().unwrap();
     let dev = DevCluster::open(dir.path()).await.unwrap();
     let (home, managers) = (&dev.home, &dev.managers);
-    let token = dev.token("web-1", false).await.unwrap();
+    let token = dev.token("web-1", None, false).await.unwrap();
     let key = certus_pki::PrivateKey::generate(certus_pki::KeyType::P256).unwrap();
     let (address, id) = (dev.manager.address().to_string(), "web-1".parse().unwrap());
     certus_client::api::join(&address, &token, Role::Worker, &id, &key, &system_clock()).await.unwrap();
@@ -100,7 +100,7 @@ async fn a_revocation_whose_answer_was_lost_is_reported_as_done() {
     let address = dev.manager.address();
     let proxy = Proxy::to(address).await;
     let admit = async |id: &str| {
-        let token = dev.token(id, false).await.unwrap();
+        let token = dev.token(id, None, false).await.unwrap();
         let key = certus_pki::PrivateKey::generate(certus_pki::KeyType::P256).unwrap();
         let id = id.parse().unwrap();
         certus_client::api::join(&address.to_string(), &token, Role::Worker, &id, &key, &system_clock())

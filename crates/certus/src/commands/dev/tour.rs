@@ -1,5 +1,6 @@
 //! `certus dev --tour`: a demonstration in steps. A step succeeds only if its effect was observed.
 
+mod failover;
 mod refusals;
 mod renewal;
 mod revocation;
@@ -16,7 +17,7 @@ use crate::output::terminal::{Exit, Terminal};
 use state::TourState;
 
 /// The number of steps, for the summary after a failure.
-const STEPS: usize = 8;
+const STEPS: usize = 9;
 
 #[derive(Serialize)]
 struct Report {
@@ -57,11 +58,12 @@ async fn steps(runner: &mut StepRunner, dir: &Path) -> Result<(), Diagnostic> {
 }
 
 async fn run_steps(runner: &mut StepRunner, tour: &mut TourState) -> Result<(), Diagnostic> {
-    runner.step("join web-1 and web-2 with a token each", tour.join()).await?;
+    runner.step("join four workers with a token each", tour.join()).await?;
     runner.step("call the service through the proxy", tour.call()).await?;
     runner.step("refuse a client without a certificate", refusals::no_certificate(tour)).await?;
     runner.step("refuse a certificate of another CA", refusals::another_ca(tour)).await?;
     runner.step("refuse a worker that poses as a manager", refusals::posing_as_manager(tour)).await?;
+    runner.step("kill one of two replicas", failover::after_a_crash(tour)).await?;
     runner.step("renew web-1 with a new key", renewal::with_a_new_key(tour)).await?;
     runner.step("revoke web-2", revocation::of_the_caller(tour)).await
 }

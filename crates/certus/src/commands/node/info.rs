@@ -161,6 +161,12 @@ fn report_text(node: &v1::NodeRecord, detail: &v1::NodeDetail, now: UnixTime) ->
         );
     }
     line("permission", node.grant.clone());
+    let services = Vec::from_iter(
+        node.sans.iter().filter_map(|name| name.strip_suffix(certus_pki::ServiceName::DOMAIN)),
+    );
+    if !services.is_empty() && format::role(&node.identity) == "worker" {
+        line("member of", services.join(", "));
+    }
     if !node.sans.is_empty() {
         line("SANs", node.sans.join(", "));
     }

@@ -52,11 +52,16 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         return Err(Diagnostic::new(error_code::USAGE, message)
             .hint("name each address, or add --service for ACME clients"));
     }
+    if create.role != TokenRole::Worker && !create.member_of.is_empty() {
+        let message = format!("--member-of is for workers, and this join token is for a {role}");
+        return Err(Diagnostic::new(error_code::USAGE, message).hint("leave out --role"));
+    }
+    let memberships = create.member_of.iter().map(|service| service.san().to_string());
     let uses = create.uses.unwrap_or(defaults::TOKEN_USES);
     let request = v1::CreateTokenRequest {
         role: role.to_owned(),
         id: create.id.as_ref().map(ToString::to_string),
-        sans: create.san.iter().map(ToString::to_string).collect(),
+        sans: create.san.iter().map(ToString::to_string).chain(memberships).collect(),
         ttl_secs: create.ttl.unwrap_or(defaults::TOKEN_TTL).secs(),
         uses,
         replace: create.replace,

@@ -2,7 +2,7 @@
 
 use certus_client::operator::ManagerClient;
 use certus_client::view::alarms::named;
-use certus_pki::{Diagnostic, TokenId};
+use certus_pki::{Diagnostic, ServiceName, TokenId};
 use certus_server::TokenName;
 use certus_wire::v1;
 
@@ -14,7 +14,11 @@ use crate::events::enforcement::exit_of;
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
 
-pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(context: &Context, mut set: SetToken) -> Result<Exit, Diagnostic> {
+    let memberships =
+        |services: &[ServiceName]| Vec::from_iter(services.iter().map(|one| TokenName::San(one.san())));
+    set.san.extend(memberships(&set.member_of));
+    set.remove_san.extend(memberships(&set.remove_member_of));
     let names = |names: &[TokenName]| names.iter().map(TokenName::to_string).collect();
     let add_sans = names(&set.san);
     let remove_sans = names(&set.remove_san);
@@ -43,6 +47,13 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
             id = set.id,
         )
     });
+    if !set.member_of.is_empty() {
+        context.terminal.note(&format!(
+            "all workers of this token become members: {} joined with it so far, and later ones too. To undo: {}",
+            count(token.used.into(), "worker"),
+            context.next_command(&format!("token set {} --remove-member-of {}", set.id, set.member_of.iter().map(ServiceName::as_str).collect::<Vec<_>>().join(",")))
+        ));
+    }
     if let Some(revoked) = &token.revoked_programs {
         context.terminal.note(&format!(
             "revoked {} with a removed SAN: {}. These applications get no new ones until you remove the SAN \

@@ -14,10 +14,10 @@ fn alone() -> MutexGuard<'static, ()> {
 fn every_step_of_the_tour_succeeds() {
     let (_alone, world) = (alone(), World::new());
     let said = world.run(&["dev", "--tour"]).ok().stdout;
-    assert_eq!(said.lines().filter(|line| line.starts_with(" ✓ ")).count(), 8, "{said}");
-    assert!(said.lines().last().unwrap().starts_with("8 of 8 in "), "{said}");
+    assert_eq!(said.lines().filter(|line| line.starts_with(" ✓ ")).count(), 9, "{said}");
+    assert!(said.lines().last().unwrap().starts_with("9 of 9 in "), "{said}");
     let data = world.run(&["dev", "--tour", "--json"]).ok().json();
-    assert_eq!((data["observed"].as_u64(), data["of"].as_u64()), (Some(8), Some(8)));
+    assert_eq!((data["observed"].as_u64(), data["of"].as_u64()), (Some(9), Some(9)));
     assert!(
         !world.path("user").exists() && !world.path("home").exists(),
         "it touched the user's directories"
@@ -29,7 +29,7 @@ fn the_tour_can_be_repeated_in_one_directory() {
     let (_alone, world) = (alone(), World::new());
     for _ in 0..2 {
         let data = world.run(&["dev", "--tour", "--dir", "lab", "--json"]).ok().json();
-        assert_eq!((data["observed"].as_u64(), data["of"].as_u64()), (Some(8), Some(8)));
+        assert_eq!((data["observed"].as_u64(), data["of"].as_u64()), (Some(9), Some(9)));
     }
 }
 
@@ -51,7 +51,7 @@ fn dev_runs_until_it_is_stopped_and_leaves_no_files() {
     let listed = world.run(&["--home", &home, "cert", "list"]).ok().stdout;
     assert!(listed.contains("web-1") && listed.contains("web-2"), "{listed}");
     let revoked = world.run(&["--home", &home, "cert", "revoke", "web-2", "--wait"]).ok().stdout;
-    assert!(revoked.contains("enforced  by 1 of 1"), "{revoked}");
+    assert!(revoked.contains("enforced  by 3 of 3"), "{revoked}");
     assert!(!greets(&mut stream), "a revoked node still gets through");
     dev.wait_for_log("this node was revoked, or removed from the cluster");
     until("the map shows the revocation", || rows()[0]["state"] == "revoked", || rows().to_string());

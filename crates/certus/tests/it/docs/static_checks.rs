@@ -197,8 +197,8 @@ fn the_readme_shows_the_steps_of_the_tour() {
     let readme = fs::read_to_string(repository().join("README.md")).unwrap();
     let steps: BTreeSet<&str> =
         readme.lines().filter_map(|line| line.strip_prefix(" ✓ ")?.split("  ").next()).collect();
-    // The tests of `dev` count eight steps in a real tour.
-    assert_eq!(steps.len(), 8);
+    // The tests of `dev` count nine steps in a real tour.
+    assert_eq!(steps.len(), 9);
     for step in steps {
         assert!(source.contains(&format!("\"{step}\"")), "{step}");
     }

@@ -200,6 +200,7 @@ pages! {
     tutorials_file_ca: "tutorials/file-ca.md";
     tutorials_kubernetes: "tutorials/kubernetes.md";
     tutorials_nginx: "tutorials/nginx.md", "nginx";
+    tutorials_services: "tutorials/services.md";
     tutorials_postgresql: "tutorials/postgresql.md", "pg_createcluster";
     upgrading: "upgrading.md";
     vault_login: "vault-login.md", "bao";

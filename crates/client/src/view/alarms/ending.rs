@@ -79,6 +79,6 @@ impl Ending {
 
     /// Returns the fate of a subject that has no state of its own.
     pub fn of_kind(kind: Kind) -> Ending {
-        if kind.about() == About::Cluster { Ending::Resolved } else { Ending::Over }
+        if matches!(kind.about(), About::Cluster | About::Service) { Ending::Resolved } else { Ending::Over }
     }
 }

@@ -35,6 +35,8 @@ pub enum About {
     Program,
     /// The certificates of services, by their names.
     Certificate,
+    /// Services, by their names.
+    Service,
     /// The calls from one service to another.
     Route,
     /// Work for an operator. It may also expire, or be skipped.
@@ -94,6 +96,9 @@ impl Kind {
     /// The kinds about calls between parties.
     pub const ROUTES: [Kind; 2] = [Kind::RouteRefused, Kind::RouteFails];
 
+    /// The kinds about the replicas of services.
+    pub const REPLICAS: [Kind; 2] = [Kind::ServiceDown, Kind::ReplicaDown];
+
     /// The kinds by which a withdrawal or a renewal is not fully in force.
     pub const GAPS: [Kind; 4] =
         [Kind::ConnectionKept, Kind::TrustUnsaved, Kind::CertificateUnsaved, Kind::ReviewFails];
@@ -114,12 +119,14 @@ kinds! {
     StolenRoot, "stolen_root_trusted", Critical, 0, Task, Some(error_code::STOLEN_ROOT), "compromised root trusted again";
     Expired, "node_expired", Critical, 0, Node, Some(error_code::NODE_EXPIRED), "certificate expired";
     ServiceExpired, "service_expired", Critical, 0, Certificate, Some(error_code::SERVICE_EXPIRED), "application certificate expired";
+    ServiceDown, "service_down", Critical, 30, Service, Some(error_code::NO_REPLICA), "service without a healthy replica";
     Refused, "node_refused", Critical, 10, Node, None, "node refused";
     Overdue, "renewal_overdue", Critical, 5, Node, Some(error_code::RENEWAL_OVERDUE), "renewal overdue";
     TokenFails, "hardware_fails", Critical, 10, Node, None, "PKCS#11 token fails";
     KeysDamaged, "keys_damaged", Critical, 10, Node, None, "key files of a manager damaged";
     StepsLeft, "steps_left", Warning, 0, Task, Some(error_code::STEPS_LEFT), "tasks left after an incident";
     ManagerAway, "manager_away", Warning, 20, Node, Some(error_code::MANAGER_SILENT), "manager unreachable";
+    ReplicaDown, "replica_down", Warning, 60, Service, Some(error_code::REPLICA_DOWN), "replica down";
     RouteRefused, "route_refused", Warning, 60, Route, Some(error_code::ROUTE_REFUSED), "calls refused";
     RouteFails, "route_fails", Warning, 60, Route, Some(error_code::ROUTE_FAILS), "calls fail";
     ConnectionKept, "connection_kept", Warning, 10, Node, Some(error_code::CONNECTION_KEPT), "revoked peer still connected";

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use certus_pki::{AcceptPolicy, AgentId, Allow, KeyPolicy, San};
+use certus_pki::{AcceptPolicy, AgentId, Allow, KeyPolicy, San, ServiceName};
 use certus_wire::traffic::condition_from_wire;
 use certus_wire::v1;
 
@@ -13,6 +13,8 @@ pub(super) enum Expects {
     Identity,
     /// Any server whose certificate has a name.
     Name,
+    /// Any member of a service.
+    Service,
     /// The holder of a key, in an end-to-end session.
     Agent,
 }
@@ -41,6 +43,11 @@ impl<'a> Endpoint<'a> {
         let policy = AcceptPolicy::new(Allow::Anyone).requiring(required).with_keys(keys);
         let expects = match peer {
             _ if peer.starts_with("spiffe://") => Expects::Identity,
+            _ if peer.starts_with(ServiceName::PREFIX)
+                && settings.server_name.ends_with(ServiceName::DOMAIN) =>
+            {
+                Expects::Service
+            }
             _ if peer.parse::<AgentId>().is_ok() => Expects::Agent,
             _ => Expects::Name,
         };
@@ -54,6 +61,16 @@ impl<'a> Endpoint<'a> {
             policy: settings.server_name.parse::<San>().into_iter().fold(policy, AcceptPolicy::named),
             settings,
         }
+    }
+
+    /// Returns true if this peer entry calls the service of which `listener` is a replica.
+    pub(super) fn calls(&self, listener: &Endpoint<'_>) -> bool {
+        self.peer.strip_prefix(ServiceName::PREFIX) == Some(&listener.settings.service)
+    }
+
+    /// Returns true if this peer entry dials another port than that of `listener`. The directory has the right one.
+    pub(super) fn misses_port(&self, listener: &Endpoint<'_>) -> bool {
+        !self.address.is_empty() && self.port() != listener.port()
     }
 
     pub(super) fn port(&self) -> &str {
@@ -81,7 +98,9 @@ impl<'a> Endpoint<'a> {
 
     /// Returns true if this peer entry speaks the transport of `listener`.
     pub(super) fn speaks(&self, listener: &Endpoint<'_>) -> bool {
-        // PostgreSQL's clients may also begin with the handshake.
-        self.transport == listener.transport || (self.transport, listener.transport) == ("tcp", "postgres")
+        // Without a transport it takes the replica's. PostgreSQL's clients may also begin with the handshake.
+        self.transport.is_empty()
+            || self.transport == listener.transport
+            || (self.transport, listener.transport) == ("tcp", "postgres")
     }
 }

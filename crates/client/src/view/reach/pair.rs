@@ -19,7 +19,11 @@ impl Pair<'_> {
             Vec::from_iter(self.caller.entries.iter().filter(|entry| self.is_for_server(entry)));
         // Several servers may have one name. An entry that fits no listener is then meant for another.
         if entries.iter().any(|entry| self.fits(entry)) {
-            entries.retain(|entry| self.fits(entry) || entry.expects != Expects::Name);
+            entries.retain(|entry| {
+                self.fits(entry)
+                    || !matches!(entry.expects, Expects::Name | Expects::Service)
+                    || entry.address.is_empty()
+            });
         }
         entries
     }
@@ -56,6 +60,9 @@ impl Pair<'_> {
                 .peer
                 .strip_suffix('*')
                 .map_or(entry.peer == *identity, |start| identity.starts_with(start)),
+            Expects::Service => {
+                listeners.iter().any(|one| entry.calls(one)) || self.server.as_caller().is_some_and(is_named)
+            }
             Expects::Agent => listeners.iter().any(is_at),
             Expects::Name => {
                 let dialed = || self.caller.links(true).filter(|link| link.name == entry.name);
@@ -80,6 +87,9 @@ impl Pair<'_> {
     pub(super) fn listeners_for(&self, entry: Option<&Endpoint<'_>>) -> Vec<&Endpoint<'_>> {
         let all = || self.server.listeners.iter();
         let Some(entry) = entry else { return all().collect() };
+        if all().any(|one| entry.calls(one)) {
+            return all().filter(|one| entry.calls(one)).collect();
+        }
         let has_port = |one: &&Endpoint<'_>| one.port() == entry.port();
         let speaks = |one: &&Endpoint<'_>| entry.speaks(one);
         // QUIC's ports are not those of TCP.

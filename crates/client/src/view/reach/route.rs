@@ -1,6 +1,6 @@
 //! Checks the configuration of each route between two parties, in the order of a real call.
 
-use certus_pki::{AgentProof, Allow, Caller, Explain, Rejection};
+use certus_pki::{AgentProof, Allow, Caller, Explain, Rejection, SpiffeId};
 
 use super::attempts::{Attempts, Outcome};
 use super::endpoint::{Endpoint, Expects};
@@ -45,7 +45,7 @@ impl Pair<'_> {
             steps.extend(self.caller_certificate_step(entry, listener));
         }
         // The call may be meant for another listener, so nobody is told to open this one.
-        if entry.zip(listener).is_some_and(|(entry, listener)| entry.port() != listener.port()) {
+        if entry.zip(listener).is_some_and(|(entry, listener)| entry.misses_port(listener)) {
             steps[2..].iter_mut().for_each(|step| step.hint = None);
         }
         steps.extend(entry.and_then(|entry| self.server_certificate_step(entry, listener)));
@@ -76,7 +76,10 @@ impl Pair<'_> {
             self.server.links(false).any(|link| link.peer == self.caller.identity && link.accepted > 0);
         match (entry, &self.caller.traffic) {
             (Some(entry @ Endpoint { name, transport, address, .. }), _) => {
-                let text = format!("peer `{name}` of {from} dials {address} over {transport}");
+                let text = match address.is_empty() {
+                    true => format!("peer `{name}` of {from} calls the replicas of {}", entry.peer),
+                    false => format!("peer `{name}` of {from} dials {address} over {transport}"),
+                };
                 if let Some(other) = self.met_instead(entry) {
                     return Step::new(
                         "peer",
@@ -128,12 +131,16 @@ impl Pair<'_> {
             _ => "the address is translated on the way",
         };
         match entry {
+            Some(entry) if entry.expects == Expects::Service && !entry.calls(listener) => {
+                step(No, &format!(", and is not a replica of {}", entry.peer))
+                    .hint("give the listener that `service`")
+            }
             Some(entry) if !entry.speaks(listener) => step(
                 if entry.settings.has_intermediary { Unknown } else { No },
                 &format!(", and not over {}", entry.transport),
             )
             .hint("configure the same `transport` on both sides"),
-            Some(entry) if entry.port() != listener.port() => {
+            Some(entry) if entry.misses_port(listener) => {
                 step(Unknown, &format!(", and none is at port {}", entry.port()))
                     .hint(format!("correct the peer's `address`, unless {unless}"))
             }
@@ -158,6 +165,13 @@ impl Pair<'_> {
         let mut steps = Vec::new();
         let mut add =
             |verdict, text: String, hint: &str| steps.push(Step::new("listener", verdict, text).hint(hint));
+        if let Some(why) = &wants.down {
+            add(
+                No,
+                format!("listener `{name}` refuses calls: {}", why.message),
+                why.hint.as_deref().unwrap_or_default(),
+            );
+        }
         if wants.needs_proxy_header {
             let text =
                 format!("listener `{name}` requires a PROXY header, which only a proxy on the way sends");
@@ -247,7 +261,11 @@ impl Pair<'_> {
                 ),
             );
         };
-        match decide(allow, &caller) {
+        let server = self.server.identity.parse::<SpiffeId>();
+        match decide(
+            &server.map_or_else(|_| allow.clone(), |server| allow.in_cluster(&server.cluster)),
+            &caller,
+        ) {
             (true, reason) => step(Yes, format!("listener `{name}` allows {from}: {reason}")),
             (false, reason) => self.refusal(listener, &reason),
         }

@@ -1,10 +1,10 @@
-//! Opens streams to one peer over any transport. Connections that carry many streams are shared.
+//! Opens streams to one address of a peer over any transport. Connections that carry many streams are shared.
 
 use std::sync::Arc;
 
 use certus_client::api::queue_little;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{AcceptPolicy, Allow, Lifetime, San, UnixTime, defaults, error_code};
+use certus_pki::{AcceptPolicy, Allow, ErrorCode, San, defaults, error_code};
 use certus_runtime::clock::duration;
 use certus_runtime::metrics::Side;
 use certus_runtime::net::connect::{connect_tcp, unreachable};
@@ -13,28 +13,32 @@ use certus_transport::e2e::{self, Prologue};
 use certus_transport::h2::Ask;
 use certus_transport::{http_proxy, postgres, ws};
 use parking_lot::Mutex;
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::proxy::bearer::TokenFile;
-use crate::proxy::context::{ALPN, ALPN_E2E, ProxyContext, root_cause};
+use crate::proxy::context::{ALPN, ALPN_CONFIRMED, ALPN_E2E, ProxyContext, root_cause};
 use crate::proxy::dial_queue::{DialError, DialQueue};
 use crate::proxy::dialer::h2::H2Connection;
 use crate::proxy::dialer::pool::Pool;
 use crate::proxy::dialer::quic::{DialedQuic, Endpoints};
 use crate::proxy::dialer::transport_probe::TransportProbe;
-use crate::proxy::replaceable::Replaceable;
 use crate::proxy::stream::early_data::EarlyData;
+use crate::proxy::stream::errors::{explain_tunnel_error, no_response, refusal};
 use crate::proxy::stream::sniff::Peeked;
 use crate::proxy::stream::transport_stream::{SocketStream, TransportStream};
 use crate::report::audit::ConnectionDetails;
 use crate::spec::{E2e, PeerId, PeerSpec, Transport};
 
-/// Opens streams to one peer.
+/// Opens streams to one address.
 pub(crate) struct Dialer {
-    pub(crate) spec: PeerSpec,
+    /// The peer, with only the entry of `address` that this one is for.
+    pub(crate) spec: Arc<PeerSpec>,
+    /// That entry, or one of the IP addresses of its name.
+    pub(crate) address: String,
     pub(crate) context: ProxyContext,
-    pub(crate) client: Client,
+    client: Client,
     h2: Pool<H2Connection>,
     quic: Pool<DialedQuic>,
     endpoints: Endpoints,
@@ -42,63 +46,47 @@ pub(crate) struct Dialer {
     transport_probe: TransportProbe,
     /// The token that is shown to the peer.
     token: Option<Arc<TokenFile>>,
-    /// When its settings came into force.
-    pub(crate) since: UnixTime,
     /// The other party of the last connection, or of the last attempt.
     last_party: Mutex<String>,
 }
 
-impl Replaceable for Dialer {
-    fn drain(&self) -> Lifetime {
-        self.spec.times.drain
-    }
-
-    fn adopt_policy(&self, next: &Dialer) -> usize {
-        let requires_certificates = !next.spec.plaintext && next.spec.tls.strict;
-        let anonymous_cut = if requires_certificates { self.client.require_certificates().len() } else { 0 };
-        anonymous_cut + self.client.set_accept(accept_policy(&next.spec, next.context.wallet.own())).len()
-    }
-
-    fn adopt_credentials(&self, next: &Dialer) -> bool {
-        // If `next` is not `strict`, its credentials cannot verify the peers that are already connected.
-        next.spec.tls.strict && self.client.adopt_credentials(&next.client)
-    }
-
-    fn recheck_connections(&self) -> usize {
-        self.client.recheck_connections().len()
-    }
-}
-
 impl Dialer {
-    pub(crate) fn new(spec: PeerSpec, credentials: Credentials, context: ProxyContext) -> Dialer {
-        let client = Dialer::client(&spec, credentials);
-        let h2 = Pool::default();
-        let quic = Pool::default();
-        let endpoints = Endpoints::default();
-        let token = TokenFile::of(&spec).map(Arc::new);
-        let transport_probe = TransportProbe::default();
-        let since = context.wallet.own().now();
-        let last_party = Mutex::new(party_of(&spec, None));
-        let queue = DialQueue::new(spec.handshakes_max);
+    /// Creates a dialer with the policy of `client`.
+    pub(crate) fn new(
+        spec: Arc<PeerSpec>,
+        address: String,
+        client: &Client,
+        context: ProxyContext,
+    ) -> Dialer {
         Dialer {
+            client: client.fork(alpn_of(&spec)),
+            h2: Pool::default(),
+            quic: Pool::default(),
+            endpoints: Endpoints::default(),
+            queue: DialQueue::new(spec.handshakes_max),
+            transport_probe: TransportProbe::default(),
+            token: TokenFile::of(&spec).map(Arc::new),
+            last_party: Mutex::new(party_of(&spec, None)),
             spec,
+            address,
             context,
-            client,
-            h2,
-            quic,
-            endpoints,
-            queue,
-            transport_probe,
-            token,
-            since,
-            last_party,
         }
+    }
+
+    /// Returns a dialer for the same address that shares no connection with this one.
+    pub(crate) fn fresh(&self) -> Dialer {
+        Dialer::new(self.spec.clone(), self.address.clone(), &self.client, self.context.clone())
+    }
+
+    /// Sets the party that is expected at the address.
+    pub(crate) fn expecting(self, party: String) -> Dialer {
+        Dialer { last_party: Mutex::new(party), ..self }
     }
 
     /// Returns the party under which reports count the connection of `admission`, or else the last attempt.
     pub(crate) fn party(&self, admission: Option<&Admission>) -> String {
         match admission {
-            Some(admission) if self.spec.id == PeerId::ByName => {
+            Some(admission) if accepts_several(&self.spec) => {
                 party_of(&self.spec, Some(admission.peer_name()))
             }
             _ => self.last_party.lock().clone(),
@@ -107,28 +95,23 @@ impl Dialer {
 
     /// If nobody answers, the party is still the last one that did.
     fn note_party(&self, attempt: Result<&Admission, &Diagnostic>) {
-        let is_silent = attempt.is_err_and(|why| why.code == error_code::PEER_UNREACHABLE);
-        if self.spec.id == PeerId::ByName && !is_silent {
-            *self.last_party.lock() = party_of(&self.spec, attempt.ok().map(Admission::peer_name));
+        match attempt {
+            Ok(admission) if accepts_several(&self.spec) => {
+                *self.last_party.lock() = self.party(Some(admission))
+            }
+            Err(why) if self.spec.id == PeerId::ByName && why.code != error_code::PEER_UNREACHABLE => {
+                *self.last_party.lock() = party_of(&self.spec, None);
+            }
+            _ => {}
         }
     }
 
-    /// Returns the TLS client that authenticates a peer.
+    /// Returns the TLS client whose policy authenticates a peer with one address.
     pub(crate) fn client(spec: &PeerSpec, credentials: Credentials) -> Client {
         let mut options = ClientOptions::new(accept_policy(spec, &credentials));
         options.name = spec.name.as_str().into();
         options.versions = spec.tls.versions;
         options.lifecycle = spec.tls.lifecycle;
-        options.alpn = match spec.transport {
-            Transport::Tcp if uses_e2e(spec) => vec![ALPN_E2E.to_vec()],
-            // Other servers may refuse an unknown protocol.
-            Transport::Tcp => spec.alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect(),
-            Transport::Postgres => vec![postgres::ALPN.to_vec()],
-            Transport::Quic => vec![ALPN.to_vec()],
-            // A `tcp` listener selects the second one, and is not mistaken for a server of HTTP/2.
-            Transport::H2 => vec![b"h2".to_vec(), ALPN.to_vec()],
-            Transport::Ws => vec![b"http/1.1".to_vec()],
-        };
         if spec.tls.strict {
             Client::new(credentials, options)
         } else {
@@ -136,16 +119,23 @@ impl Dialer {
         }
     }
 
-    /// Returns true if the client's first bytes can be sent with the request that opens a stream (this is not
-    /// TLS 0-RTT). That needs HTTP/2 or QUIC, no reverse proxy, and no end-to-end handshake before the data.
-    pub(crate) fn sends_early_data(&self) -> bool {
-        let requests_streams = matches!(self.spec.transport, Transport::H2 | Transport::Quic);
-        requests_streams && !self.spec.intermediary && !uses_e2e(&self.spec)
-    }
-
     /// Opens a stream to the peer and authenticates the peer. Sets `early_data.is_sent` if the peer has
     /// received the early data.
     pub(crate) async fn open(
+        &self,
+        early_data: &mut EarlyData,
+    ) -> Result<(TransportStream, Admission), Diagnostic> {
+        self.open_stream(early_data).await.map_err(|why| match (self.spec.service(), why.code) {
+            // The usual hints are for peers with an `id`.
+            (Some(service), error_code::WRONG_NAME | error_code::NOT_ALLOWED) => {
+                let why = Diagnostic { message: format!("the server is not a member of {service}"), ..why };
+                why.hint("correct the address, or give that worker the membership: certus explain CT-3116")
+            }
+            _ => why,
+        })
+    }
+
+    async fn open_stream(
         &self,
         early_data: &mut EarlyData,
     ) -> Result<(TransportStream, Admission), Diagnostic> {
@@ -156,8 +146,11 @@ impl Dialer {
         }
         let (tunnel, exporter, admission) = match self.spec.transport {
             Transport::Tcp | Transport::Postgres => {
-                let (outer, admission) = Box::pin(self.connect()).await?;
+                let (mut outer, admission) = Box::pin(self.connect()).await?;
                 self.check_alpn(&outer)?;
+                if outer.alpn() == Some(ALPN_CONFIRMED) {
+                    read_confirmation(&mut outer).await.map_err(|why| self.count_refusal(why))?;
+                }
                 let exporter = self.exporter(&outer);
                 (TransportStream::Tcp(outer), exporter, admission)
             }
@@ -186,12 +179,12 @@ impl Dialer {
 
     /// Returns the connection's details for audit events.
     pub(crate) fn details(&self) -> ConnectionDetails<'_> {
-        let PeerSpec { name, transport, address, .. } = &self.spec;
+        let PeerSpec { name, transport, .. } = &*self.spec;
         ConnectionDetails {
             side: Side::Client,
             name,
             transport: transport.as_str(),
-            remote: address,
+            remote: &self.address,
             peer: "",
         }
     }
@@ -215,7 +208,7 @@ impl Dialer {
     async fn connect_quic(&self) -> Result<DialedQuic, Diagnostic> {
         let e2e = uses_e2e(&self.spec);
         let metrics = &self.context.metrics;
-        let dialed = self.endpoints.connect(&self.client, &self.spec.address, metrics).await;
+        let dialed = self.endpoints.connect(&self.client, &self.address, metrics).await;
         let dialed = dialed.map(|dialed| DialedQuic::new(dialed, e2e, self.token.clone()));
         self.note_party(dialed.as_ref().map(|dialed| dialed.connection.admission()));
         let dialed = dialed?;
@@ -245,10 +238,15 @@ impl Dialer {
         self.transport_probe.explain(&self.spec, self.context.wallet.own().clock(), why).await
     }
 
-    /// Closes the shared connections.
-    pub(crate) async fn close(&self) {
+    /// Gives the shared connections no more streams.
+    pub(crate) async fn retire(&self) {
         self.h2.clear().await;
         self.quic.clear().await;
+    }
+
+    /// Closes the shared connections.
+    pub(crate) async fn close(&self) {
+        self.retire().await;
         self.endpoints.close().await;
     }
 
@@ -297,7 +295,7 @@ impl Dialer {
     }
 
     async fn dial(&self) -> Result<(SocketStream, Admission), DialError> {
-        let address = &self.spec.address;
+        let address = &self.address;
         let mut tcp = match &self.spec.http_proxy {
             None => connect_to("the peer", address).await?,
             Some(url) => {
@@ -361,6 +359,31 @@ impl Dialer {
     }
 }
 
+/// Returns the protocols that a peer offers.
+fn alpn_of(spec: &PeerSpec) -> Vec<Vec<u8>> {
+    match spec.transport {
+        Transport::Tcp if uses_e2e(spec) => vec![ALPN_E2E.to_vec()],
+        Transport::Tcp if matches!(spec.id, PeerId::Service(_)) => vec![ALPN_CONFIRMED.to_vec()],
+        // Other servers may refuse an unknown protocol.
+        Transport::Tcp => spec.alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect(),
+        Transport::Postgres => vec![postgres::ALPN.to_vec()],
+        Transport::Quic => vec![ALPN.to_vec()],
+        // A `tcp` listener selects the second one, and is not mistaken for a server of HTTP/2.
+        Transport::H2 => vec![b"h2".to_vec(), ALPN.to_vec()],
+        Transport::Ws => vec![b"http/1.1".to_vec()],
+    }
+}
+
+/// Waits until a `tcp` listener says that its service takes the connection.
+async fn read_confirmation(outer: &mut SocketStream) -> Result<(), Diagnostic> {
+    let answer = tokio::time::timeout(duration(defaults::HANDSHAKE_TIMEOUT), outer.read_u16()).await;
+    match answer.map_err(|_| HandshakeError::Timeout.explain())? {
+        Ok(0) => Ok(()),
+        Ok(code) => Err(refusal(ErrorCode::from_number(code)).fact("reported by", "the peer")),
+        Err(error) => Err(explain_tunnel_error(&error).unwrap_or_else(|| no_response(&error))),
+    }
+}
+
 /// Opens a TCP connection to `address`. An error calls the server `what`.
 async fn connect_to(what: &str, address: &str) -> Result<TcpStream, DialError> {
     connect_tcp(address)
@@ -388,11 +411,23 @@ async fn request_postgres_tls(tcp: &mut TcpStream) -> Result<(), Diagnostic> {
 /// Returns the party of a peer entry in reports. A server that is verified by its name stands under the identity that
 /// it has `shown`, or else under its address.
 pub(crate) fn party_of(spec: &PeerSpec, shown: Option<String>) -> String {
-    if spec.id != PeerId::ByName {
-        return spec.id.to_string();
-    }
-    let identity = shown.filter(|name| name.starts_with("spiffe://"));
-    identity.or_else(|| spec.workload().map(ToString::to_string)).unwrap_or_else(|| spec.address.clone())
+    let identity = shown.filter(|name| accepts_several(spec) && name.starts_with("spiffe://"));
+    identity.unwrap_or_else(|| match spec.id {
+        PeerId::ByName => spec.workload().map_or_else(|| spec.address.clone(), ToString::to_string),
+        _ => spec.id.to_string(),
+    })
+}
+
+/// Returns true if servers with different identities can be the peer.
+pub(crate) fn accepts_several(spec: &PeerSpec) -> bool {
+    matches!(spec.id, PeerId::ByName | PeerId::Service(_))
+}
+
+/// Returns true if the client's first bytes can be sent with the request that opens a stream (this is not
+/// TLS 0-RTT). That needs HTTP/2 or QUIC, no reverse proxy, and no end-to-end handshake before the data.
+pub(crate) fn sends_early_data(spec: &PeerSpec) -> bool {
+    let requests_streams = matches!(spec.transport, Transport::H2 | Transport::Quic);
+    requests_streams && !spec.intermediary && !uses_e2e(spec) && spec.discovered().is_none()
 }
 
 /// Returns true if streams have an end-to-end session. Nothing else proves an agent's id.
@@ -400,13 +435,17 @@ fn uses_e2e(spec: &PeerSpec) -> bool {
     spec.e2e == E2e::Auto && matches!(spec.id, PeerId::Agent(_))
 }
 
-/// Returns the policy for a peer.
+/// Returns the policy for a peer with one address.
 pub(crate) fn accept_policy(spec: &PeerSpec, credentials: &Credentials) -> AcceptPolicy {
     let allow = match &spec.id {
         PeerId::Spiffe(id) => Allow::from(id.clone()),
         // Without an end-to-end session no peer can prove this id, and none is accepted.
         PeerId::Agent(id) => Allow::Agent(*id),
         PeerId::ByName => Allow::Anyone,
+        // The name tells the listener which service is meant.
+        PeerId::Service(name) => {
+            return spec.tls.accept_policy(Allow::Service(name.clone(), None)).named(name.san());
+        }
     };
     let accept = spec.tls.accept_policy(allow);
     let dialed = || spec.address.rsplit_once(':').and_then(|(host, _)| host.parse::<San>().ok());

@@ -27,7 +27,7 @@ use crate::proxy::bearer::TokenFile;
 use crate::proxy::context::CLOSE_TIMEOUT;
 use crate::proxy::dialer::pool::{Opened, SharedConnection, Usage};
 use crate::proxy::dialer::transport_probe::is_quic;
-use crate::proxy::stream::errors::no_response;
+use crate::proxy::stream::errors::{no_response, refusal};
 use crate::proxy::stream::quic_protocol::{
     BEARER, CUT, DONE, PLAIN, SEALED, cut_reason, explain_lost, is_unprocessed, silent,
 };
@@ -137,7 +137,7 @@ impl SharedConnection for DialedQuic {
         match ErrorCode::from_number(u16::from_be_bytes(response)) {
             code if code.number() == 0 => Opened::Stream(stream),
             code => {
-                let why = Diagnostic::new(code, "the peer refused the stream")
+                let why = refusal(code)
                     .fact("reported by", "the peer")
                     .hint("see the peer's log for the expected and the actual value");
                 if code == error_code::UNAVAILABLE { Opened::Unprocessed(why) } else { Opened::Refused(why) }

@@ -203,6 +203,12 @@ fn explain(spec: &PeerSpec, observed: Observed, why: &Diagnostic) -> Option<Diag
             let hint = "set `alpn: h2` for a server of gRPC or HTTP/2, or `transport: h2` for an `h2` listener of Certus";
             ("h2 over TLS".to_owned(), hint.to_owned())
         }
+        // A `ws` listener completes this handshake, so the server is one of HTTPS, and `why` has its reason.
+        Observed::Tls(Some(Transport::Ws))
+            if ours == Transport::Tcp && !is_plaintext && why.code == error_code::HANDSHAKE_FAILED =>
+        {
+            return None;
+        }
         Observed::Tls(Some(other)) if other != ours => (format!("{other} over TLS"), same(other)),
         Observed::Tls(Some(_)) if is_plaintext => {
             let hint = "remove `plaintext: true` from this peer, or set it for that listener";

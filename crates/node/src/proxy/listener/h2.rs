@@ -10,7 +10,7 @@ use http::StatusCode;
 
 use crate::proxy::context::CLOSE_TIMEOUT;
 use crate::proxy::listener::handshake::AuthenticatedConnection;
-use crate::proxy::listener::inbound::{Inbound, Refusal};
+use crate::proxy::listener::inbound::{Connecting, Inbound, NewStream, Refusal};
 use crate::proxy::listener::proxy_header::Addresses;
 use crate::proxy::shutdown::ShutdownSignal;
 use crate::proxy::stream::h2_socket::H2Socket;
@@ -96,12 +96,16 @@ fn serve_stream(
     let shutdown = shutdown.clone();
     shutdown.tasks.clone().spawn(async move {
         let is_e2e = incoming.ask.e2e;
+        let _open = inbound.count_open();
         // Boxed, so that the task of an open stream reserves no memory for the `admit` future.
-        let Some((stream, admission)) = Box::pin(admit(&inbound, incoming, admission, addresses)).await
+        let Some((tunnel, admission, backend)) =
+            Box::pin(admit(&inbound, incoming, admission, addresses)).await
         else {
             return;
         };
-        inbound.serve(stream, is_e2e, exporter, &admission, &addresses, &shutdown).await;
+        inbound
+            .serve(NewStream { tunnel, is_e2e, exporter, backend }, &admission, &addresses, &shutdown)
+            .await;
     });
 }
 
@@ -111,15 +115,22 @@ async fn admit(
     incoming: h2::Incoming,
     admission: Admission,
     addresses: Addresses,
-) -> Option<(TransportStream, Admission)> {
+) -> Option<(TransportStream, Admission, Option<Connecting<'_>>)> {
     let token = incoming.token.as_ref().map(|token| token.as_str());
     let is_e2e = incoming.ask.e2e;
     match inbound.admit_stream(token, is_e2e, &admission).await {
         Ok(admission) => {
+            let backend = match inbound.prepare(is_e2e, &admission, addresses).await {
+                Ok(backend) => backend,
+                Err(why) => {
+                    incoming.refuse(StatusCode::SERVICE_UNAVAILABLE, Some(why.code), &why.message);
+                    return None;
+                }
+            };
             let accepted = incoming
                 .accept()
                 .inspect_err(|error| tracing::debug!(%error, "the client cancelled a stream"));
-            Some((TransportStream::H2(Box::new(accepted.ok()?), None), admission))
+            Some((TransportStream::H2(Box::new(accepted.ok()?), None), admission, backend))
         }
         Err(Refusal { why, peer }) => {
             let is_token = why.code == error_code::BEARER_REJECTED;

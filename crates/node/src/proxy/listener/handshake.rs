@@ -13,7 +13,7 @@ use certus_runtime::net::listen::ConnectionSlot;
 use certus_tls::{Admission, HandshakeError};
 use certus_transport::postgres::{self, Opening};
 use certus_transport::proxy_protocol::{Ends, Header, ProxyProtocolError, read_header};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -42,6 +42,8 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 const TLS_HANDSHAKE: u8 = 0x16;
 /// A TLS record with the fatal alert unexpected_message.
 const UNEXPECTED_MESSAGE: [u8; 7] = [21, 3, 3, 0, 2, 2, 10];
+/// A TLS record with the fatal alert user_canceled.
+const USER_CANCELED: [u8; 7] = [21, 3, 3, 0, 2, 2, 90];
 /// How long a refused plaintext client may take to read the alert. Closing the socket at once could drop it.
 const LINGER: Duration = Duration::from_millis(500);
 /// How much a refused plaintext client may have sent before.
@@ -109,7 +111,8 @@ struct Refused {
 }
 
 impl Inbound {
-    /// Returns `None` if the client closed the connection before it sent anything, or if the node shuts down.
+    /// Returns `None` if the client closed the connection before it sent anything, if the listener takes no calls now, or if
+    /// the node shuts down.
     async fn accept(
         &self,
         mut tcp: TcpStream,
@@ -206,6 +209,14 @@ impl Inbound {
                 Peeked::whole(tcp).with_watch()
             }
         };
+        // After the handshake, a client over `tcp` sends its data without waiting for an answer.
+        if let Some(health) = &self.health
+            && matches!(self.spec.transport, Transport::Tcp | Transport::Postgres)
+            && health.admit().await.is_err()
+        {
+            refuse(peeked, &USER_CANCELED).await;
+            return Ok(None);
+        }
         let began = Instant::now();
         let handshake = self.handshakes.reserve().await?;
         let outcome = handshake.run(self.server.accept(peeked)).await?.map_err(|failed| {
@@ -221,6 +232,8 @@ impl Inbound {
         self.context.metrics.handshake(Side::Server, outcome.as_ref().map(drop));
         let tls = outcome.map_err(|error| self.explain(&error))?;
         let admission = tls.admission().clone();
+        self.check_requested(tls.requested_name())
+            .inspect_err(|_| refused.name = Some(admission.peer_name()))?;
         addresses.tls = Some(tls.version());
         self.context.report_expired(self.details(&addresses.from.to_string()), &admission);
         let outer = SocketStream::Tls(Box::new(tls));
@@ -352,8 +365,8 @@ async fn silent_at_shutdown(closing: &CancellationToken) {
     tokio::time::sleep(ROUND_TRIP_MAX).await;
 }
 
-/// Sends a plaintext client the reason of its refusal.
-async fn refuse(mut tcp: TcpStream, reason: &[u8]) {
+/// Sends a client the reason of its refusal, without TLS.
+async fn refuse(mut tcp: impl AsyncRead + AsyncWrite + Unpin, reason: &[u8]) {
     let refusing = async {
         tcp.write_all(reason).await?;
         tcp.shutdown().await?;

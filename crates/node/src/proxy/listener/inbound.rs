@@ -2,30 +2,35 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Allow, Lifetime, UnixTime, error_code};
+use certus_pki::{Allow, Lifetime, ServiceName, UnixTime, error_code};
 use certus_runtime::metrics::Side;
 use certus_runtime::net::listen::HandshakeLimit;
 use certus_sources::acme::AcmeChallenge;
 use certus_sources::bearer::check::BearerCheck;
 use certus_tls::{Admission, ClientCertificate, Credentials, Server, ServerOptions};
 use certus_transport::e2e::{self, Prologue};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::proxy::context::{ALPN, ALPN_E2E, ProxyContext, node_stops};
+use crate::proxy::context::{ALPN, ALPN_CONFIRMED, ALPN_E2E, ProxyContext, node_stops};
 use crate::proxy::dial_queue::{DialError, DialQueue};
 use crate::proxy::listener::backend::{BackendStream, dials_at_once};
+use crate::proxy::listener::health::Health;
 use crate::proxy::listener::proxy_header::{self, Addresses};
 use crate::proxy::plaintext_clients::PermissiveListener;
 use crate::proxy::replaceable::Replaceable;
 use crate::proxy::shutdown::ShutdownSignal;
 use crate::proxy::stream::break_log::{BreakLog, BrokenConnection};
 use crate::proxy::stream::connection::relay_connection;
+use crate::proxy::stream::errors::refusal;
 use crate::proxy::stream::link;
+use crate::proxy::stream::open_streams::CountedStream;
 use crate::proxy::stream::transport_stream::TransportStream;
 use crate::proxy::tokens::Tokens;
 use crate::report::audit::ConnectionDetails;
@@ -35,12 +40,28 @@ use crate::spec::{Backend, E2e, ListenerSpec, Mtls, Transport};
 /// gRPC client offers only `h2`, and refuses a server that does not select it.
 const DEFAULT_ALPN: [&[u8]; 2] = [b"http/1.1", b"h2"];
 
+/// How long the answer to a request for a stream waits for the service. One that has crashed refuses much sooner.
+const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+
+/// A connection to the service, which may still be waiting for its turn.
+pub(crate) type Connecting<'a> = BoxFuture<'a, Result<BackendStream, Diagnostic>>;
+
+/// A stream whose client TLS or a token has authenticated, as far as they can.
+pub(crate) struct NewStream<'a> {
+    pub(crate) tunnel: TransportStream,
+    pub(crate) is_e2e: bool,
+    pub(crate) exporter: Option<[u8; 32]>,
+    /// The result of [`Inbound::prepare`].
+    pub(crate) backend: Option<Connecting<'a>>,
+}
+
 pub(crate) struct Inbound {
     pub(crate) spec: ListenerSpec,
     pub(crate) server: Arc<Server>,
     pub(crate) context: ProxyContext,
     pub(crate) handshakes: HandshakeLimit,
     backend_queue: DialQueue,
+    pub(crate) health: Option<Health>,
     /// Records plaintext clients, if the listener is permissive.
     pub(crate) permissive: Option<Arc<PermissiveListener>>,
     /// Checks bearer tokens, if the listener accepts them.
@@ -75,6 +96,9 @@ impl Replaceable for Inbound {
         let unknown = if requires_certificates { self.server.require_certificates().len() } else { 0 };
         let mut allow = allow_of(&next.spec);
         let mut check = next.tokens.check();
+        if (&next.spec.service, &next.spec.health) != (&self.spec.service, &self.spec.health) {
+            self.service_changed.cancel();
+        }
         if next.spec.forward != self.spec.forward {
             // These connections still lead to the former service, which the new rules must not expose.
             self.service_changed.cancel();
@@ -114,6 +138,7 @@ impl Inbound {
         tokens.set(bearer, &server);
         Inbound {
             since: server.now(),
+            health: Health::start(&spec, context.wallet.own(), &context.availability),
             server,
             spec,
             context,
@@ -145,6 +170,7 @@ impl Inbound {
             Transport::Ws => vec![b"http/1.1".to_vec()],
         };
         if spec.transport == Transport::Tcp {
+            options.alpn.push(ALPN_CONFIRMED.to_vec());
             let own = spec.alpn.iter().map(|protocol| protocol.as_bytes().to_vec());
             options.alpn.extend(
                 own.chain(DEFAULT_ALPN.map(<[u8]>::to_vec).into_iter().filter(|_| spec.alpn.is_empty())),
@@ -288,12 +314,55 @@ impl Inbound {
         Ok((TransportStream::Sealed(Box::new(sealed)), proven))
     }
 
+    /// Counts a connection or stream for a drain.
+    pub(crate) fn count_open(&self) -> Option<CountedStream> {
+        self.health.as_ref().map(|health| health.open.add())
+    }
+
+    /// Refuses a caller that asks for another service. Its list of replicas may be old, and the port reused.
+    pub(crate) fn check_requested(&self, name: Option<&str>) -> Result<(), Diagnostic> {
+        match name.and_then(ServiceName::of_dns) {
+            Some(wanted) if self.spec.service.as_ref() != Some(&wanted) => Err(Diagnostic::new(
+                error_code::NOT_A_REPLICA,
+                format!("the listener is not a replica of {wanted}"),
+            )
+            .hint(format!("if it should be one, give it `service: {wanted}`"))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Connects to the service before an authorised stream is accepted, so that a refused caller has sent nothing and can
+    /// try another replica. In an end-to-end session the caller is authorised later, so nothing is connected.
+    ///
+    /// # Errors
+    /// The reason for the caller. It needs no record.
+    pub(crate) async fn prepare(
+        &self,
+        is_e2e: bool,
+        admission: &Admission,
+        addresses: Addresses,
+    ) -> Result<Option<Connecting<'_>>, Diagnostic> {
+        if let Some(health) = &self.health {
+            health.admit().await?;
+        }
+        let Some(backend) = self.spec.forward.as_ref().filter(|_| !is_e2e) else { return Ok(None) };
+        let caller = admission.clone();
+        let mut connecting: Connecting<'_> =
+            Box::pin(async move { self.connect_backend(backend, &caller, addresses).await });
+        match timeout(ANSWER_WITHIN, &mut connecting).await {
+            Err(_) => Ok(Some(connecting)),
+            Ok(Ok(stream)) => Ok(Some(Box::pin(std::future::ready(Ok(stream))))),
+            Ok(Err(why)) => {
+                self.failed(addresses.from, &admission.peer_name(), why);
+                Err(refusal(error_code::BACKEND))
+            }
+        }
+    }
+
     /// Proxies one stream to the service until it ends.
     pub(crate) async fn serve(
         &self,
-        tunnel: TransportStream,
-        is_e2e: bool,
-        exporter: Option<[u8; 32]>,
+        NewStream { tunnel, is_e2e, exporter, backend }: NewStream<'_>,
         admission: &Admission,
         addresses: &Addresses,
         shutdown: &ShutdownSignal,
@@ -303,7 +372,7 @@ impl Inbound {
             authorized = self.authorize(tunnel, is_e2e, exporter, admission) => authorized,
         };
         match authorized {
-            Ok((tunnel, admission)) => self.forward(tunnel, &admission, addresses, shutdown).await,
+            Ok((tunnel, admission)) => self.forward(tunnel, backend, &admission, addresses, shutdown).await,
             Err(why) => self.failed(addresses.from, &admission.peer_name(), why),
         }
     }
@@ -311,6 +380,7 @@ impl Inbound {
     async fn forward(
         &self,
         tunnel: TransportStream,
+        prepared: Option<Connecting<'_>>,
         admission: &Admission,
         addresses: &Addresses,
         shutdown: &ShutdownSignal,
@@ -319,16 +389,16 @@ impl Inbound {
         let Some(backend) = &self.spec.forward else {
             return Box::pin(self.link(tunnel, admission, &peer, addresses.from, shutdown)).await;
         };
+        let connecting =
+            prepared.unwrap_or_else(|| Box::pin(self.connect_backend(backend, admission, *addresses)));
         let connected = tokio::select! {
             () = shutdown.ending.cancelled() => return Box::pin(tunnel.abort(&node_stops())).await,
-            connected = Box::pin(self.connect_backend(backend, admission, *addresses)) => connected,
+            connected = connecting => connected,
         };
         let backend = match connected {
             Ok(backend) => backend,
             Err(why) => {
-                // Clients must not learn the service's address.
-                let public = Diagnostic::new(why.code, "the service does not answer");
-                Box::pin(tunnel.abort(&public)).await;
+                Box::pin(tunnel.abort(&refusal(error_code::BACKEND))).await;
                 return self.failed(addresses.from, &peer, why);
             }
         };
@@ -398,7 +468,8 @@ impl Inbound {
             let connected = BackendStream::connect(backend, self.spec.forward_from).await;
             connected.map_err(|error| DialError::of_connect(&error, backend_error(&error)))
         };
-        let mut stream = self.backend_queue.run(attempt).await?;
+        let connected = self.backend_queue.run(attempt).await;
+        let mut stream = connected.inspect_err(|_| self.health.iter().for_each(Health::suspect))?;
         if self.spec.proxy_protocol.send {
             let header = proxy_header::header(admission, addresses);
             let header = header.encode().map_err(|error| error.explain())?;

@@ -24,7 +24,7 @@ use zeroize::Zeroizing;
 use crate::proxy::accept::ConnectionHandler;
 use crate::proxy::context::{CLOSE_TIMEOUT, Current};
 use crate::proxy::error::ProxyError;
-use crate::proxy::listener::inbound::{Inbound, Refusal};
+use crate::proxy::listener::inbound::{Inbound, NewStream, Refusal};
 use crate::proxy::listener::proxy_header::Addresses;
 use crate::proxy::shutdown::{LiveConnections, ShutdownSignal};
 use crate::proxy::stream::open_streams::OpenStreams;
@@ -214,7 +214,11 @@ async fn handshake(
     let outcome = outcome.map_err(|failed| failed.cause);
     inbound.context.metrics.time_handshake(Side::Server, began, &outcome);
     inbound.context.metrics.handshake(Side::Server, outcome.as_ref().map(drop));
-    outcome.map_err(|error| inbound.failed(from, &refused.unwrap_or_default(), error.explain())).ok()
+    let quic =
+        outcome.map_err(|error| inbound.failed(from, &refused.unwrap_or_default(), error.explain())).ok()?;
+    let requested = inbound.check_requested(quic.requested_name().as_deref());
+    requested.map_err(|why| inbound.failed(from, &quic.admission().peer_name(), why)).ok()?;
+    Some(quic)
 }
 
 /// Serves the streams of one connection until it ends.
@@ -321,13 +325,18 @@ async fn serve_stream(
             return inbound.failed(addresses.from, &peer, why);
         }
     };
+    let is_e2e = kind == SEALED;
+    let _open = inbound.count_open();
+    let backend = match Box::pin(inbound.prepare(is_e2e, &admission, addresses)).await {
+        Ok(backend) => backend,
+        Err(why) => return drop(refuse(&mut stream, why.code.number()).await),
+    };
     if stream.send.write_all(&0_u16.to_be_bytes()).await.is_err() {
         return;
     }
-    let is_e2e = kind == SEALED;
     let exporter = is_e2e.then(|| quic.exporter(e2e::EXPORTER_LABEL, b"")).flatten();
     let tunnel = TransportStream::Quic(Box::new(stream));
-    inbound.serve(tunnel, is_e2e, exporter, &admission, &addresses, shutdown).await;
+    inbound.serve(NewStream { tunnel, is_e2e, exporter, backend }, &admission, &addresses, shutdown).await;
 }
 
 /// Reads the first byte of a stream, and the bearer token if one follows.

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::error_code;
+use certus_pki::{ErrorCode, error_code};
 use certus_tls::explain_source;
 use certus_transport::e2e::E2eError;
 use certus_transport::ws::WsClosed;
@@ -39,4 +39,15 @@ pub(crate) fn no_response(why: &impl Display) -> Diagnostic {
     Diagnostic::new(error_code::BACKEND, "the connection broke before the service answered")
         .fact("because", why)
         .hint("check the service behind the peer's listener: certus node failures, on the peer's machine")
+}
+
+/// Words the refusal of a replica for its callers, who must not learn the address of its service.
+pub(crate) fn refusal(code: ErrorCode) -> Diagnostic {
+    let message = match code {
+        error_code::DRAINED => "the replica is drained",
+        error_code::NOT_A_REPLICA => "the listener is not a replica of this service",
+        error_code::BACKEND => "the service does not answer",
+        _ => "the peer refused the stream",
+    };
+    Diagnostic::new(code, message)
 }

@@ -5,7 +5,8 @@ use std::fmt;
 use super::{AgentProof, Caller};
 use crate::base::hash::Sha256;
 use crate::names::agent::AgentId;
-use crate::names::name::{IdPattern, SpiffeId};
+use crate::names::name::{ClusterName, IdPattern, Role, SpiffeId};
+use crate::names::service::ServiceName;
 use crate::requests::csr_policy::NamePattern;
 use crate::trust::verify::{Peer, Rejection};
 
@@ -19,6 +20,9 @@ pub enum Allow {
     Id(IdPattern),
     /// A certificate with a DNS name, IP address or URI that matches this pattern.
     Name(NamePattern),
+    /// A worker of this cluster that is a member of this service. A listener or dialer fills in its own cluster; until then
+    /// no caller matches.
+    Service(ServiceName, Option<ClusterName>),
     /// A certificate with this common name, of a CA outside the cluster. `*` matches any characters.
     CommonName(String),
     /// The key with this SHA-256 of its SubjectPublicKeyInfo.
@@ -76,6 +80,10 @@ impl Allow {
             Allow::Anyone => of(!caller.plaintext),
             Allow::Id(pattern) => caller.has_matching_identity(pattern),
             Allow::Name(pattern) => caller.has_matching_name(pattern),
+            Allow::Service(_, None) => Outcome::Unknown,
+            Allow::Service(name, Some(_)) => {
+                of(self.names_kind_of(caller) && caller.peer.is_some_and(|peer| name.is_in(&peer.sans)))
+            }
             Allow::CommonName(pattern) => caller.has_matching_common_name(pattern),
             Allow::Key(key) => of(caller.peer.is_some_and(|peer| peer.key_hash == *key)),
             Allow::Agent(id) => match caller.agent {
@@ -113,6 +121,11 @@ impl Allow {
                 let identity = caller.peer.and_then(|peer| peer.identity.as_ref());
                 identity.is_some_and(|identity| identity.cluster == pattern.cluster)
             }
+            // Operators can give any DNS name to an application, and so can the CA of another cluster.
+            Allow::Service(_, cluster) => caller
+                .peer
+                .and_then(|peer| peer.identity.as_ref())
+                .is_some_and(|node| node.role == Role::Worker && Some(&node.cluster) == cluster.as_ref()),
             Allow::Name(pattern) if pattern.kind() == "uri" => caller.has_uri(),
             Allow::Name(_) | Allow::Key(_) | Allow::Plaintext => caller.peer.is_some(),
             Allow::CommonName(_) => caller.common_name().is_some(),
@@ -123,6 +136,19 @@ impl Allow {
             }
             Allow::Bearer(_) => caller.bearer.is_some(),
             Allow::Anyone | Allow::Any(_) | Allow::All(_) | Allow::Not(_) => false,
+        }
+    }
+
+    /// Returns the conditions for a node of `cluster`, whose services they mean.
+    #[must_use]
+    pub fn in_cluster(&self, cluster: &ClusterName) -> Allow {
+        let each = |ones: &[Allow]| ones.iter().map(|one| one.in_cluster(cluster)).collect();
+        match self {
+            Allow::Service(name, None) => Allow::Service(name.clone(), Some(cluster.clone())),
+            Allow::Any(ones) => Allow::Any(each(ones)),
+            Allow::All(ones) => Allow::All(each(ones)),
+            Allow::Not(one) => Allow::Not(Box::new(one.in_cluster(cluster))),
+            one => one.clone(),
         }
     }
 
@@ -188,6 +214,11 @@ impl Allow {
     /// Returns true if a condition needs a bearer token.
     pub fn mentions_bearers(&self) -> bool {
         self.mentions(&|one| matches!(one, Allow::Bearer(_)))
+    }
+
+    /// Returns true if a condition needs the membership of a service.
+    pub fn mentions_services(&self) -> bool {
+        self.mentions(&|one| matches!(one, Allow::Service(..)))
     }
 
     /// Returns true if a plaintext caller can match.
@@ -277,7 +308,7 @@ impl From<SpiffeId> for Allow {
 impl std::str::FromStr for Allow {
     type Err = AllowError;
 
-    /// Reads one condition: `any`, `plaintext`, a SPIFFE ID or pattern, or a value after `dns:`, `ip:`,
+    /// Reads one condition: `any`, `plaintext`, a SPIFFE ID or pattern, or a value after `service:`, `dns:`, `ip:`,
     /// `uri:`, `cn:`, `key:` (64 hexadecimal digits), `agent:` or `jwt:`.
     fn from_str(text: &str) -> Result<Allow, AllowError> {
         let bad = |why: &dyn fmt::Display| AllowError {
@@ -322,6 +353,7 @@ impl std::str::FromStr for Allow {
             "cn" if !value.is_empty() && !value.contains(char::is_control) => {
                 Ok(Allow::CommonName(value.to_owned()))
             }
+            "service" => value.parse().map(|name| Allow::Service(name, None)).map_err(|error| bad(&error)),
             "serviceaccount" => {
                 let forms = || bad(&"expected serviceaccount:NAMESPACE/NAME, or serviceaccount:NAMESPACE/*");
                 let (namespace, name) = value
@@ -344,8 +376,8 @@ impl std::str::FromStr for Allow {
 }
 
 const NONE_ALLOWED: &str = "none: no peer is allowed";
-const FORMS: &str = "expected any, plaintext, spiffe://CLUSTER/ROLE/ID, dns:NAME, ip:ADDRESS, uri:URI, cn:NAME, \
-                     serviceaccount:NAMESPACE/NAME, key:HEX, agent:HEX or jwt:SUBJECT";
+const FORMS: &str = "expected any, plaintext, service:NAME, spiffe://CLUSTER/ROLE/ID, dns:NAME, ip:ADDRESS, uri:URI, \
+                     cn:NAME, serviceaccount:NAMESPACE/NAME, key:HEX, agent:HEX or jwt:SUBJECT";
 
 impl fmt::Display for Allow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -365,6 +397,7 @@ impl fmt::Display for Allow {
             Allow::Anyone => f.write_str("any"),
             Allow::Id(pattern) => write!(f, "{pattern}"),
             Allow::Name(pattern) => write!(f, "{}:{pattern}", pattern.kind()),
+            Allow::Service(name, _) => write!(f, "{}{name}", ServiceName::PREFIX),
             Allow::CommonName(name) => write!(f, "cn:{name}"),
             Allow::Key(key) => write!(f, "key:{key}"),
             Allow::Agent(id) => write!(f, "agent:{id}"),

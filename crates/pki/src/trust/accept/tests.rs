@@ -138,3 +138,32 @@ fn a_prefix_of_node_ids_is_refused_with_the_spelling_that_works() {
     assert!(matches!(allow("uri:spiffe://prod/worker/api-*"), Allow::Name(_)));
     assert!(!why("spiffe://prod/worker/api-").contains("uri:"));
 }
+
+#[test]
+fn a_service_matches_only_the_workers_of_the_own_cluster_that_have_its_name() {
+    let unbound = allow("service:api");
+    let service = unbound.in_cluster(&"prod".parse().unwrap());
+    let others = Allow::Not(Box::new(service.clone()));
+    assert_eq!(service.to_string(), "service:api");
+    for (identity, name, is_member, is_other) in [
+        ("spiffe://prod/worker/a", "api.service.invalid", true, false),
+        ("spiffe://prod/worker/a", "web.service.invalid", false, true),
+        ("spiffe://prod/worker/a", "*.service.invalid", false, true),
+        ("spiffe://prod/worker/a", "x.api.service.invalid", false, true),
+        ("spiffe://prod/client/a", "api.service.invalid", false, false),
+        ("spiffe://test/worker/a", "api.service.invalid", false, false),
+        ("an application", "api.service.invalid", false, false),
+    ] {
+        let peer = peer(identity, &[name]);
+        let matches =
+            |allow: &Allow| allow.judge(&Caller::known(Some(&peer), AgentProof::Absent)) == Verdict::Yes;
+        assert_eq!(
+            [&service, &others, &unbound].map(matches),
+            [is_member, is_other, false],
+            "{identity} {name}"
+        );
+    }
+    for text in ["service:", "service:*", "service:Api", "service:a.b", "service:-a"] {
+        assert!(text.parse::<Allow>().is_err(), "{text}");
+    }
+}

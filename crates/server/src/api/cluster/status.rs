@@ -114,7 +114,10 @@ impl Cluster {
             renew_by: node.renew_by.secs(),
             not_after: node.not_after.map(UnixTime::secs),
         });
+        let (service_count, degraded_services) = crate::api::directory::degraded(context);
         Ok(v1::ClusterStatus {
+            service_count,
+            degraded_services,
             webhook: context.webhook.status().map_err(|error| refuse(&error))?,
             cluster: cluster.name.to_string(),
             epoch: Some(epoch_to_wire(cluster.epoch)),

@@ -20,13 +20,19 @@ use tracing::warn;
 
 use super::journal;
 use crate::api::auth_layer::{forged, is_on_record};
+use crate::api::directory::Reporter;
 use crate::api::refuse;
 use crate::context::ManagerContext;
 use crate::issuing::holders::is_live;
+use crate::state::directory::Mailbox;
 use crate::state::replicated_state::StateError;
 
 /// The reports of connections that are read between two heartbeats. A node sends one, and a few after a stall.
 const TRAFFIC_REPORTS_MAX: u64 = 8;
+
+/// After this many reports of services between two heartbeats, each further one is followed by a pause.
+const SERVICE_REPORTS_MAX: u64 = 20;
+const SERVICE_REPORT_PAUSE: Duration = Duration::from_millis(50);
 
 /// A queued update. Boxed: a channel allocates 32 slots at once, of the size of its items.
 type Update = Box<Result<v1::WatchUpdate, Status>>;
@@ -41,6 +47,9 @@ pub(super) struct Watcher<'a> {
     /// Notified when the node has to report that it is alive.
     pub(super) report_request: Arc<Notify>,
     pub(super) journal: Mutex<journal::Sent>,
+    pub(super) reporter: Reporter<'a>,
+    /// The changes of the services that the node calls.
+    pub(super) mailbox: Arc<Mailbox>,
     pub(super) updates: mpsc::Sender<Update>,
 }
 
@@ -57,6 +66,8 @@ struct Progress {
     checked: Option<Epoch>,
     /// The reports of connections since the last heartbeat.
     traffic_reports: u64,
+    /// The same for its services.
+    service_reports: u64,
     /// True if the node may lack a receipt.
     has_new_certs: bool,
 }
@@ -66,6 +77,7 @@ enum Event {
     Managers,
     Report(Box<v1::WatchReport>),
     ReportRequested,
+    Mail,
     Heartbeat,
 }
 
@@ -104,6 +116,7 @@ impl Watcher<'_> {
                     Event::Report(Box::new(report))
                 }
                 () = self.report_request.notified() => Event::ReportRequested,
+                () = self.mailbox.has_mail.notified() => Event::Mail,
                 _ = heartbeat.tick() => Event::Heartbeat,
                 () = context.removed.cancelled() => return Err(self.end(&removed_manager(), "this manager was removed")),
                 () = context.stopping.cancelled() => return Err(STOPPING),
@@ -115,9 +128,10 @@ impl Watcher<'_> {
                     self.send_managers(&mut managers).await.or(Err(DISCONNECTED))?;
                 }
                 Event::Report(report) => self.take_report(report, &mut progress).await?,
+                Event::Mail => Box::pin(self.send_mail()).await.or(Err(DISCONNECTED))?,
                 Event::ReportRequested => self.send_heartbeat(progress.sent, true).await?,
                 Event::Heartbeat => {
-                    progress.traffic_reports = 0;
+                    (progress.traffic_reports, progress.service_reports) = (0, 0);
                     // This manager may have lagged.
                     progress.has_new_certs = true;
                     if let Some(since) = context.contact.lost_since() {
@@ -179,6 +193,14 @@ impl Watcher<'_> {
             progress.has_new_certs = true;
             context.presence.dependents_reported(node, stream, report);
         }
+        if let Some(services) = report.services.take() {
+            context.directory.record(stream, &self.mailbox, self.reporter.complete(context, services));
+            progress.service_reports += 1;
+            // Each report may wake all callers of a service.
+            if progress.service_reports > SERVICE_REPORTS_MAX {
+                tokio::time::sleep(SERVICE_REPORT_PAUSE).await;
+            }
+        }
         if let Some(traffic) = report.traffic.take() {
             progress.traffic_reports += 1;
             if progress.traffic_reports <= TRAFFIC_REPORTS_MAX {
@@ -191,6 +213,20 @@ impl Watcher<'_> {
             // After another error, the node repeats its request.
             Ok(()) | Err(WatchError::Forged | WatchError::StateError(_)) => Ok(()),
         }
+    }
+
+    /// Sends an operator's drain, and the replicas of each service that has changed.
+    async fn send_mail(&self) -> Result<(), WatchError> {
+        if let Some(request) = self.mailbox.take_drain() {
+            self.send(Kind::Drain(request)).await?;
+        }
+        // One at a time, so that a revocation never waits behind them.
+        if let Some(service) = self.mailbox.next_change() {
+            self.mailbox.has_mail.notify_one();
+            self.context.fan_out.pacer.wait_turn().await;
+            self.send(Kind::Replicas(self.context.directory.listing(service))).await?;
+        }
+        Ok(())
     }
 
     /// Queues the error that ends the stream, and returns `why`.

@@ -80,7 +80,7 @@ pub(super) async fn posing_as_manager(tour: &TourState) -> Result<String, Diagno
     let address = listener.local_addr().map_err(cannot)?.to_string();
     let impostor = impostor(tour, listener).await?;
 
-    let token = tour.cluster.token("web-3", false).await?;
+    let token = tour.cluster.token("web-3", None, false).await?;
     let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
     let id = parsed("web-3")?;
     let joined = join(&address, &token, Role::Worker, &id, &key, &system_clock()).await;

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 use crate::commands::dev::cluster::{DevCluster, WEB_1, WEB_2, worker};
 use crate::commands::dev::http;
-use crate::commands::dev::service::GREETING;
+use crate::commands::dev::service::greeting;
 
 /// Far more time than anything on loopback needs.
 pub(super) const WITHIN: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ impl TourState {
         Ok((TourState { cluster, live: None }, "root, intermediate CA, operator".to_owned()))
     }
 
-    /// Joins both workers. Checks that the manager has recorded the keys in their directories.
+    /// Joins the workers. Checks that the manager has recorded the keys in their directories.
     pub(super) async fn join(&mut self) -> Result<String, Diagnostic> {
         self.cluster.join().await?;
         for id in [WEB_1, WEB_2] {
@@ -59,8 +59,12 @@ impl TourState {
     pub(super) async fn call(&mut self) -> Result<String, Diagnostic> {
         let mut tcp = connect(self.cluster.entrance()).await?;
         let (status, body) = request(&mut tcp).await?;
-        if (status, body.as_str()) != (200, GREETING) {
-            return Err(not_observed("the service did not answer", GREETING, format!("{status}, {body}")));
+        if (status, &body) != (200, &greeting(WEB_1)) {
+            return Err(not_observed(
+                "the service did not answer",
+                greeting(WEB_1),
+                format!("{status}, {body}"),
+            ));
         }
         self.live = Some(tcp);
         Ok(format!("{status}, \"{body}\""))

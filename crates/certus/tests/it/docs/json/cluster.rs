@@ -70,6 +70,20 @@ pub(super) fn nodes(book: &Book) {
     let is_reported = || json(&world, &["node", "info", "web-1"])["reported"]["failures"].as_u64() > Some(0);
     until("the failure is reported", is_reported, || web_1.log());
     ask("certus node failures", &["node", "failures", "web-1"]);
+    world.write(
+        "pay-1.yaml",
+        &format!("listeners: [{{service: pay, address: {}, forward: {service}}}]", port()),
+    );
+    world.token("pay-1.token", &["--id", "pay-1", "--member-of", "pay"]);
+    let start = ["worker", "start", "--id", "pay-1", "--data-dir", "pay-1", "--config", "pay-1.yaml"];
+    let replica = world.daemon(
+        &[&start[..], &["--manager", &world.manager_address(), "--token-file", "pay-1.token"]].concat(),
+    );
+    until("the replica is listed", || world.run(&["service", "info", "pay"]).code == 0, || replica.log());
+    ask("certus service list", &["service", "list"]);
+    ask("certus node drain", &["node", "drain", "pay-1", "--wait"]);
+    ask("certus service info", &["service", "info", "pay"]);
+    ask("certus node undrain", &["node", "undrain", "--data-dir", "pay-1"]);
     ask("certus cluster connections", &["cluster", "connections"]);
     ask("certus manager remove --dry-run", &["cert", "revoke", "web-1", "--dry-run"]);
     ask("certus explain", &["explain", "CT-1108"]);
