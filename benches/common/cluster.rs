@@ -175,6 +175,7 @@ impl Cluster {
 
     async fn run_all(&mut self, count: usize) -> Result<(), Failure> {
         self.run(0)?;
+        self.trust_what_they_trust(2).await?;
         for number in 2..=count {
             self.join(&format!("m{number}")).await?;
         }
@@ -208,19 +209,20 @@ impl Cluster {
         options.token = Some(token);
         join(&options).await?;
         self.members.push(Member::new(name, address)?);
-        self.trust_what_they_trust().await?;
-        self.run(self.members.len() - 1)
+        self.trust_what_they_trust(2 * self.members.len() - 1).await?;
+        self.run(self.members.len() - 1)?;
+        self.trust_what_they_trust(2 * self.members.len()).await
     }
 
-    /// Updates the bundle, because each manager that joins adds its issuer.
-    async fn trust_what_they_trust(&self) -> Result<(), Failure> {
+    /// Updates the bundle once it has so many issuers. Each manager adds one, and then the next, which certifies the manager.
+    async fn trust_what_they_trust(&mut self, issuers: usize) -> Result<(), Failure> {
         let channel = self.channel(self.members[0].address).await?;
         let mut client = ClusterClient::new(channel);
         loop {
             let bundle = client.bundle(v1::BundleRequest {}).await?.into_inner();
-            if bundle.issuers.len() >= self.members.len() {
-                let bundle = certus_wire::bundle_from_wire(&bundle)?;
-                self.publisher.publish_bundle(Arc::new(bundle))?;
+            if bundle.issuers.len() >= issuers {
+                self.bundle = Arc::new(certus_wire::bundle_from_wire(&bundle)?);
+                self.publisher.publish_bundle(self.bundle.clone())?;
                 return Ok(());
             }
             tokio::time::sleep(LOOK).await;
