@@ -38,13 +38,14 @@ pub(crate) enum NodeCommand {
   certus node failures --data-dir /var/lib/certus
   certus node failures --data-dir w1 --json")]
     Failures(OneNode),
-    /// Make a replica refuse new calls, so that it can be restarted without a failed call
+    /// Make a replica refuse new calls and finish the open ones, before a restart
     #[command(
         after_help = "It applies to the listeners that have `service` or `health`. New calls go to other replicas. The \
 drain ends with `certus node undrain`, or when the worker restarts.
 
---wait lets open connections end by themselves, and closes idle ones in the last 7 s of the timeout. It exits with 3 \
-if some are still open then.
+--wait lets open connections end by themselves, and closes idle ones in the last 7 s of the timeout. A call that \
+pauses for 3 s looks idle, so choose a timeout well above your longest call. The command exits with 3 if connections are \
+still open then, as those of a client that never pauses are.
 
 Examples:
   certus node drain payments-2 --wait

@@ -92,10 +92,10 @@ pub fn explain_replica(caller: &Known, server: &Known, replica: &v1::Replica, no
 pub fn of_replicas(reaches: Vec<Reach>) -> Reach {
     let (total, reached) = (reaches.len(), reaches.iter().filter(|one| one.verdict == Verdict::Yes).count());
     let verdict = reaches.iter().map(|one| one.verdict).min().unwrap_or(Verdict::Unknown);
+    let failing = reaches.iter().filter(|one| one.verdict != Verdict::Yes).map(|one| one.summary.clone());
+    let counted = format!("{reached} of the {total} replicas that were checked can be reached");
+    let counted = Vec::from_iter(std::iter::once(counted).chain(failing)).join("; ");
     let worst = reaches.into_iter().rev().max_by_key(|one| one.verdict).expect("a party");
-    let summary = match total {
-        1 => worst.summary,
-        _ => format!("{}; {reached} of the {total} replicas that were checked can be reached", worst.summary),
-    };
+    let summary = if total == 1 { worst.summary } else { counted };
     Reach { verdict, summary, ..worst }
 }

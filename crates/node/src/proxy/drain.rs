@@ -57,6 +57,7 @@ impl Proxy {
             tracing::info!("drained: the listeners of services refuse new calls");
         } else {
             tracing::info!("no longer drained");
+            replicas.iter().for_each(|running| running.connections.set_reprieve(true));
         }
         availability.changed.notify_one();
     }

@@ -2,6 +2,7 @@
 //! now.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,13 +23,26 @@ pub(crate) struct ShutdownSignal {
     pub(crate) tasks: TaskTracker,
     /// How long a connection must be idle before it is closed.
     pub(crate) idle_time: Duration,
+    pub(crate) reprieve: Option<Arc<Reprieve>>,
+}
+
+/// Takes back a request to close idle connections, which a token cannot do. It ends when the listener closes.
+pub(crate) struct Reprieve {
+    is_granted: AtomicBool,
+    closing: CancellationToken,
+}
+
+impl Reprieve {
+    pub(crate) fn holds(&self) -> bool {
+        self.is_granted.load(Ordering::Relaxed) && !self.closing.is_cancelled()
+    }
 }
 
 impl ShutdownSignal {
     pub(crate) fn new(idle_time: Duration) -> ShutdownSignal {
         let closing = CancellationToken::new();
         let ending = CancellationToken::new();
-        ShutdownSignal { closing, ending, tasks: TaskTracker::new(), idle_time }
+        ShutdownSignal { closing, ending, tasks: TaskTracker::new(), idle_time, reprieve: None }
     }
 
     /// Returns the signal of one listener or peer, which can be shut down before the others.
@@ -59,7 +73,11 @@ struct State {
 impl LiveConnections {
     /// Creates an empty set for a listener or peer with this signal.
     pub(crate) fn new(endpoint: &ShutdownSignal) -> LiveConnections {
-        let signal = endpoint.for_connections(endpoint.idle_time);
+        let reprieve = Reprieve { is_granted: false.into(), closing: endpoint.closing.clone() };
+        let signal = ShutdownSignal {
+            reprieve: Some(Arc::new(reprieve)),
+            ..endpoint.for_connections(endpoint.idle_time)
+        };
         let live = TaskTracker::new();
         LiveConnections(Arc::new(Mutex::new(State {
             signal,
@@ -78,12 +96,22 @@ impl LiveConnections {
 
     /// Asks all open connections to end when they are idle. Later ones get a new signal with `idle_time`.
     pub(crate) fn drain(&self, endpoint: &ShutdownSignal, idle_time: Duration) -> TaskTracker {
+        self.set_reprieve(false);
         let mut state = self.0.lock();
-        let earlier = std::mem::replace(&mut state.signal, endpoint.for_connections(idle_time));
+        let next =
+            ShutdownSignal { reprieve: state.signal.reprieve.clone(), ..endpoint.for_connections(idle_time) };
+        let earlier = std::mem::replace(&mut state.signal, next);
         earlier.closing.cancel();
         let live = std::mem::take(&mut state.live);
         live.close();
         live
+    }
+
+    /// Sets whether the connections that were asked to end may stay after all.
+    pub(crate) fn set_reprieve(&self, is_granted: bool) {
+        if let Some(reprieve) = &self.0.lock().signal.reprieve {
+            reprieve.is_granted.store(is_granted, Ordering::Relaxed);
+        }
     }
 
     /// Returns true if clients connect so often that a closed port would be noticed.

@@ -26,6 +26,8 @@ struct Report<'a> {
     drained: bool,
     /// The connections that are still open.
     connections: u64,
+    /// The connections that ended while idle ones were being closed.
+    closed: u64,
     listeners: &'a [Listener],
 }
 
@@ -63,10 +65,10 @@ pub(crate) async fn drain(context: &Context, drain: &Drain) -> Result<Exit, Diag
     if drain.wait && open(&listeners) > 0 {
         context.terminal.info(&format!("waiting for {} to end", count(open(&listeners), "connection")));
     }
-    let mut step = Step::Refuse;
+    let (mut step, mut before_closing) = (Step::Refuse, 0);
     while drain.wait && open(&listeners) > 0 && Instant::now() < deadline {
         if step == Step::Refuse && Instant::now() + CLOSE_IDLE_WITHIN >= deadline {
-            step = Step::CloseIdle;
+            (step, before_closing) = (Step::CloseIdle, open(&listeners));
             context.terminal.info(&format!(
                 "{} still open; closing the idle ones",
                 count(open(&listeners), "connection")
@@ -77,18 +79,25 @@ pub(crate) async fn drain(context: &Context, drain: &Drain) -> Result<Exit, Diag
         listeners = target.state(context, Step::Refuse).await?;
     }
     let connections = open(&listeners);
-    context.terminal.report(&Report { drained: true, connections, listeners: &listeners }, || {
+    let closed = before_closing.saturating_sub(connections);
+    context.terminal.report(&Report { drained: true, connections, closed, listeners: &listeners }, || {
         match connections {
             _ if listeners.is_empty() => "nothing to drain: no listener has `service` or `health`".to_owned(),
             0 => format!("drained   {}; no connection is open", names(&listeners)),
             _ => format!("draining  {}; {} still open", names(&listeners), count(connections, "connection")),
         }
     });
+    if closed > 0 {
+        let what = format!("{} ended while idle ones were closed", count(closed, "connection"));
+        context.terminal.note(&format!(
+            "{what}. A call that pauses for 3 s looks idle: give such calls a longer --timeout"
+        ));
+    }
     if !drain.wait || connections == 0 {
         return Ok(Exit::Done);
     }
     context.terminal.info(
-        "A restart would cut their calls. Run this again with a longer --timeout. If clients never pause, give their \
+        "A restart would cut their calls. Run this again with a longer --timeout, or keep them with `certus node undrain`. If clients never pause, give their \
          connections a maximum age below that.",
     );
     Ok(Exit::Problems)
@@ -97,7 +106,7 @@ pub(crate) async fn drain(context: &Context, drain: &Drain) -> Result<Exit, Diag
 pub(crate) async fn undrain(context: &Context, node: &OneNode) -> Result<Exit, Diagnostic> {
     let listeners = Target::of(context, node).await?.command(context, Step::Accept).await?;
     context.terminal.report(
-        &Report { drained: false, connections: open(&listeners), listeners: &listeners },
+        &Report { drained: false, connections: open(&listeners), closed: 0, listeners: &listeners },
         || {
             let line = |one: &Listener| match &one.down {
                 Some(why) => format!("down      {}: {why}; it gets calls once that is mended", one.name()),

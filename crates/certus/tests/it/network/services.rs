@@ -127,7 +127,7 @@ fn every_manager_knows_all_replicas_and_can_drain_them() {
     let list = || group.world.run(&["service", "list"]).ok().stdout;
     until("the list names the caller", || list().contains("2 of 2") && list().contains("api"), list);
     let explain = || group.world.run(&["explain", "api-1", "pay"]).stdout;
-    until("explain follows the service", || explain().contains("; 2 of the 2 replicas"), explain);
+    until("explain follows the service", || explain().starts_with("2 of the 2 replicas"), explain);
     let flows = || group.world.run(&["cluster", "connections", "--by", "service"]).stdout;
     until("the replicas are one party", || flows().contains("service:pay (2)"), flows);
 
@@ -136,7 +136,7 @@ fn every_manager_knows_all_replicas_and_can_drain_them() {
     until_states(&group, &["up", "drained"]);
     let partly = explain();
     assert!(
-        partly.starts_with("api-1 cannot reach b; 1 of the 2 replicas") && partly.contains("drained"),
+        partly.starts_with("1 of the 2 replicas") && partly.contains("certus node undrain b"),
         "{partly}"
     );
     assert_eq!(json(&group, "cluster status")["services"], Value::Array(Vec::new()), "a drain is planned");

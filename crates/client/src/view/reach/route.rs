@@ -103,8 +103,14 @@ impl Pair<'_> {
             (None, Err(why)) => Step::new("peer", Unknown, why.clone()),
             (None, Ok(_)) => {
                 let once = if has_arrived { " now, although it has connected before" } else { "" };
+                let key = match &self.server.listeners[..] {
+                    [only] if !only.settings.service.is_empty() => {
+                        format!("service: {}", only.settings.service)
+                    }
+                    _ => format!("id: {}", self.server.identity),
+                };
                 Step::new("peer", self.caller.if_absent(), format!("{from} has no peer entry for {to}{once}"))
-                    .hint(format!("add an item with `id: {}` to `peers` of {from}", self.server.identity))
+                    .hint(format!("add an item with `{key}` to `peers` of {from}"))
             }
         }
     }
@@ -169,7 +175,10 @@ impl Pair<'_> {
             add(
                 No,
                 format!("listener `{name}` refuses calls: {}", why.message),
-                why.hint.as_deref().unwrap_or_default(),
+                &why.hint
+                    .as_deref()
+                    .unwrap_or_default()
+                    .replace("undrain NODE", &format!("undrain {}", self.server.id)),
             );
         }
         if wants.needs_proxy_header {
@@ -323,6 +332,9 @@ fn certificate_step(
         format!("{name} refuses the certificate of {}: {}", other.id, why.message),
     );
     Some(match rejection {
+        Rejection::WrongName { .. } if endpoint.expects == Expects::Service => {
+            step.hint("make that worker a member of the service: certus explain CT-3116")
+        }
         Rejection::WrongName { .. } => {
             step.hint("set the peer's `server_name` to a name of that certificate, or let the server join with `certus token create --replace --san NAME`")
         }

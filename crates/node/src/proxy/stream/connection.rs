@@ -52,6 +52,7 @@ where
     let accepts_bare_end = close_notify == CloseNotify::Optional && matches!(tunnel, TransportStream::Tcp(_));
     let activity =
         Activity::new(draining, &shutdown.closing, tunnel.closes_both_ways(), shutdown.idle_time, times)
+            .unless(shutdown.reprieve.as_deref())
             .accepting_bare_end(accepts_bare_end);
     let is_client_plain = early_data.is_some();
     tunnel.reset();

@@ -14,6 +14,7 @@ use certus_pki::Lifetime;
 use certus_runtime::clock::duration;
 use tokio_util::sync::CancellationToken;
 
+use crate::proxy::shutdown::Reprieve;
 use crate::spec::Times;
 
 /// The idle time after which a draining connection is closed: longer than pauses within a conversation.
@@ -32,6 +33,7 @@ pub(crate) struct Activity<'a> {
     draining: CancellationToken,
     /// Cancelled when the node shuts down.
     closing: &'a CancellationToken,
+    reprieve: Option<&'a Reprieve>,
     closes_both_ways: bool,
     idle_time: Duration,
     times: Times,
@@ -83,6 +85,7 @@ impl<'a> Activity<'a> {
             changes,
             draining,
             closing,
+            reprieve: None,
             closes_both_ways,
             idle_time,
             times,
@@ -94,6 +97,11 @@ impl<'a> Activity<'a> {
     /// Sets whether the end of a TLS connection without close_notify counts as an end.
     pub(crate) fn accepting_bare_end(self, accepts_bare_end: bool) -> Activity<'a> {
         Activity { accepts_bare_end, ..self }
+    }
+
+    /// Lets `reprieve` overrule `closing`.
+    pub(crate) fn unless(self, reprieve: Option<&'a Reprieve>) -> Activity<'a> {
+        Activity { reprieve, ..self }
     }
 
     /// Notes that data of the client was read.
@@ -205,7 +213,9 @@ impl<'a> Activity<'a> {
         loop {
             let before = self.changes.load(Ordering::Relaxed);
             tokio::time::sleep(self.idle_time).await;
-            if before & (REQUESTED | UNWRITTEN) == 0 && self.changes.load(Ordering::Relaxed) == before {
+            let is_idle =
+                before & (REQUESTED | UNWRITTEN) == 0 && self.changes.load(Ordering::Relaxed) == before;
+            if is_idle && (self.draining.is_cancelled() || !self.reprieve.is_some_and(Reprieve::holds)) {
                 return;
             }
         }
@@ -233,6 +243,26 @@ mod tests {
         tokio::select! { () = &mut drained => panic!("a part is not written"), () = a_while() => {} }
         activity.request_written();
         drained.await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_drain_can_be_taken_back_until_the_listener_closes() {
+        use crate::proxy::shutdown::{LiveConnections, ShutdownSignal};
+        let listener = ShutdownSignal::new(IDLE_TIME);
+        let live = LiveConnections::new(&listener);
+        let (own, _) = live.accepted();
+        let activity =
+            Activity::new(CancellationToken::new(), &own.closing, false, IDLE_TIME, Times::default());
+        let activity = activity.unless(own.reprieve.as_deref());
+        let ends = async || tokio::time::timeout(20 * IDLE_TIME, activity.drained()).await.is_ok();
+        for _ in 0..2 {
+            live.drain(&listener, IDLE_TIME);
+            assert!(ends().await);
+            live.set_reprieve(true);
+            assert!(!ends().await);
+        }
+        listener.closing.cancel();
+        assert!(ends().await);
     }
 
     #[tokio::test(start_paused = true)]
