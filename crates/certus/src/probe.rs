@@ -2,10 +2,12 @@
 //! trusted.
 
 mod danger;
+mod legacy;
 mod plain;
 mod starttls;
 mod target;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +20,8 @@ use parking_lot::Mutex;
 use rustls::client::ResolvesClientCert;
 use rustls::pki_types::ServerName;
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, SignatureScheme};
+use rustls::{CipherSuite, ClientConfig, ProtocolVersion, SignatureScheme};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::args::Starttls;
@@ -32,6 +35,22 @@ const HINTS_MAX: usize = 100;
 
 /// Time limit of the TCP connection.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+
+/// Time limit of the second attempt, which old servers need.
+const LEGACY_WITHIN: Duration = Duration::from_secs(5);
+
+/// Limit of the addresses of one name that are asked.
+const ADDRESSES_MAX: usize = 32;
+
+/// What a server sent in its handshake, unparsed.
+#[derive(Default)]
+struct Answer {
+    chain: Vec<Vec<u8>>,
+    version: Option<ProtocolVersion>,
+    suite: Option<CipherSuite>,
+    /// The CA names in its CertificateRequest.
+    authorities: Option<Vec<Vec<u8>>>,
+}
 
 /// What a server sent in its handshake.
 pub(crate) struct ServerInfo {
@@ -47,10 +66,47 @@ pub(crate) struct ServerInfo {
     pub(crate) client_authorities: Option<Vec<String>>,
 }
 
-/// Connects to a server, completes the handshake and disconnects. Sends no certificate and no application
+/// Connects to a server, reads its certificates and disconnects. Sends no certificate and no application
 /// data except for STARTTLS.
 pub(crate) async fn fetch(target: &Target) -> Result<ServerInfo, Diagnostic> {
-    fetch_with(target, verifier()).await
+    ask(target, None, verifier()).await.map(|answer| answer.parse(&target.address))
+}
+
+/// Asks each address of a server's name, and returns each different result with the place to name. A family of addresses
+/// of which none is reachable does not count, because many machines have only one.
+pub(crate) async fn fetch_each(target: &Target) -> Vec<(String, Result<ServerInfo, Diagnostic>)> {
+    let addresses = certus_runtime::net::resolve::resolve(&target.address).await;
+    let addresses = match addresses {
+        Ok(addresses) => addresses.into_iter().take(ADDRESSES_MAX),
+        Err(error) => return vec![(target.address.clone(), Err(unreachable(&target.address, &error)))],
+    };
+    let asked = addresses.map(async |address| (address, ask(target, Some(address), verifier()).await));
+    let mut all = futures_util::future::join_all(asked).await;
+    let is_reached = |answer: &Result<_, Diagnostic>| {
+        !answer.as_ref().is_err_and(|why| why.code == error_code::PEER_UNREACHABLE)
+    };
+    let families = Vec::from_iter(
+        all.iter().filter(|(_, answer)| is_reached(answer)).map(|(address, _)| address.is_ipv4()),
+    );
+    all.retain(|(address, _)| families.is_empty() || families.contains(&address.is_ipv4()));
+    let mut groups: Vec<(Vec<String>, Result<Answer, Diagnostic>)> = Vec::new();
+    for (address, answer) in all {
+        let sent = |answer: &Result<Answer, Diagnostic>| {
+            answer.as_ref().map(|one| one.chain.clone()).map_err(|why| why.code)
+        };
+        match groups.iter_mut().find(|(_, other)| sent(other) == sent(&answer)) {
+            Some((addresses, _)) => addresses.push(address.ip().to_string()),
+            None => groups.push((vec![address.ip().to_string()], answer)),
+        }
+    }
+    let differ = groups.len() > 1;
+    let parse = |(addresses, answer): (Vec<String>, Result<Answer, Diagnostic>)| {
+        let at = if differ { format!(" at {}", addresses.join(", ")) } else { String::new() };
+        let place = format!("{}{at}", target.address);
+        let parsed = answer.map(|answer| answer.parse(&place));
+        (place, parsed)
+    };
+    groups.into_iter().map(parse).collect()
 }
 
 /// Returns the function that connects for `check` of an entry in `certificates`.
@@ -62,72 +118,92 @@ pub(crate) fn for_checks() -> Probe {
 async fn presented(check: CheckSpec) -> Result<Vec<Vec<u8>>, Diagnostic> {
     let starttls = check.starttls.and_then(|word| Starttls::from_str(word, false).ok());
     let target = Target { address: check.address, server_name: check.server_name, starttls, ca_bundle: None };
-    match presented_to(&target, Arc::new(danger::AcceptAnyServer::for_key(check.key_type))).await {
+    let verifier_for_key = Arc::new(danger::AcceptAnyServer::for_key(check.key_type));
+    match ask(&target, None, verifier_for_key).await {
         // The server has no key of that type, for example because it has not read the new files.
-        Err(why) if why.code == error_code::HANDSHAKE_FAILED => presented_to(&target, verifier()).await,
+        Err(why) if why.code == error_code::HANDSHAKE_FAILED => ask(&target, None, verifier()).await,
         result => result,
     }
-}
-
-async fn presented_to(
-    target: &Target,
-    verifier: Arc<danger::AcceptAnyServer>,
-) -> Result<Vec<Vec<u8>>, Diagnostic> {
-    let fetched = fetch_with(target, verifier.clone()).await;
-    // With TLS 1.2, a server that demands a client certificate ends the handshake after it has sent its own.
-    verifier.presented.get().cloned().ok_or_else(|| {
-        let none =
-            || Diagnostic::new(error_code::NO_CERTIFICATE, format!("{} sent no certificate", target.address));
-        fetched.err().unwrap_or_else(none)
-    })
+    .map(|answer| answer.chain)
 }
 
 fn verifier() -> Arc<danger::AcceptAnyServer> {
     Arc::new(danger::AcceptAnyServer::new(&rustls::crypto::aws_lc_rs::default_provider()))
 }
 
-async fn fetch_with(
+/// Returns the answer of a server, at `address` if one is given. It has at least one certificate.
+async fn ask(
     target: &Target,
+    address: Option<SocketAddr>,
     verifier: Arc<danger::AcceptAnyServer>,
-) -> Result<ServerInfo, Diagnostic> {
+) -> Result<Answer, Diagnostic> {
     let limit = Duration::from_secs(defaults::HANDSHAKE_TIMEOUT.secs().into());
-    match lookup_timeout::timeout(limit, handshake(target, verifier)).await {
-        Ok(fetched) => fetched,
+    let modern = async { handshake(target, connect(target, address).await?, verifier.clone()).await };
+    let why = match lookup_timeout::timeout(limit, modern).await {
+        Ok(Ok(answer)) => return Ok(answer),
+        Ok(Err(why)) if why.code == error_code::PEER_UNREACHABLE => return Err(why),
+        Ok(Err(why)) => why,
         Err(_) => {
-            let address = &target.address;
-            let diagnostic =
-                Diagnostic::new(error_code::HANDSHAKE_TIMEOUT, format!("{address} did not answer in time"));
-            Err(with_hint(diagnostic.fact("waited", defaults::HANDSHAKE_TIMEOUT), target, None))
+            let why = Diagnostic::new(
+                error_code::HANDSHAKE_TIMEOUT,
+                format!("{} did not answer in time", target.address),
+            );
+            with_hint(why.fact("waited", defaults::HANDSHAKE_TIMEOUT), target, None)
         }
-    }
+    };
+    // For example, a server that demands a client certificate with TLS 1.2 ends the handshake after it has sent its own.
+    let presented =
+        verifier.presented.get().map(|chain| Answer { chain: chain.clone(), ..Answer::default() });
+    let name = Some(target.server_name.as_str()).filter(|name| name.parse::<std::net::IpAddr>().is_err());
+    let legacy = async { legacy::ask(connect(target, address).await.ok()?, name).await };
+    let legacy = tokio::time::timeout(LEGACY_WITHIN, legacy).await.ok().flatten();
+    // A server with several certificates may have chosen another for the second attempt.
+    legacy
+        .filter(|legacy| presented.as_ref().is_none_or(|first| first.chain == legacy.chain))
+        .or(presented)
+        .ok_or(why)
 }
 
-async fn handshake(
-    target: &Target,
-    verifier: Arc<danger::AcceptAnyServer>,
-) -> Result<ServerInfo, Diagnostic> {
-    let address = target.address.as_str();
-    let unreachable = |error: std::io::Error| {
-        Diagnostic::new(error_code::PEER_UNREACHABLE, format!("cannot connect to {address}"))
-            .fact("the system says", error)
-    };
-    let mut stream =
-        certus_runtime::net::connect::connect(address, CONNECT_WITHIN).await.map_err(unreachable)?;
-    let request = Arc::new(CertificateRequest::default());
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let failed = |error: &dyn std::fmt::Display| {
-        Diagnostic::new(error_code::HANDSHAKE_FAILED, format!("the TLS handshake with {address} failed"))
-            .fact("reason", error)
-    };
+/// Returns a connection on which the handshake can begin.
+async fn connect(target: &Target, at: Option<SocketAddr>) -> Result<TcpStream, Diagnostic> {
+    let address = &target.address;
+    let stream = certus_runtime::net::connect::connect(
+        &at.map_or_else(|| address.clone(), |at| at.to_string()),
+        CONNECT_WITHIN,
+    )
+    .await;
+    let mut stream = stream.map_err(|error| unreachable(address, &error))?;
     if let Some(protocol) = target.starttls {
         starttls::request_tls(&mut stream, protocol).await.map_err(|error| match error {
-            StarttlsError::Broken(error) => failed(&error),
+            StarttlsError::Broken(error) => failed(address, &error),
             StarttlsError::Refused(said) => {
                 Diagnostic::new(error_code::HANDSHAKE_FAILED, format!("{address} does not accept STARTTLS"))
                     .fact("it says", said)
             }
         })?;
     }
+    Ok(stream)
+}
+
+fn unreachable(address: &str, error: &std::io::Error) -> Diagnostic {
+    Diagnostic::new(error_code::PEER_UNREACHABLE, format!("cannot connect to {address}"))
+        .fact("the system says", error)
+}
+
+fn failed(address: &str, error: &dyn std::fmt::Display) -> Diagnostic {
+    Diagnostic::new(error_code::HANDSHAKE_FAILED, format!("the TLS handshake with {address} failed"))
+        .fact("reason", error)
+}
+
+async fn handshake(
+    target: &Target,
+    stream: TcpStream,
+    verifier: Arc<danger::AcceptAnyServer>,
+) -> Result<Answer, Diagnostic> {
+    let address = target.address.as_str();
+    let request = Arc::new(CertificateRequest::default());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let failed = |error: &dyn std::fmt::Display| failed(address, error);
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| failed(&error))?
@@ -151,27 +227,50 @@ async fn handshake(
             }
         })?;
     let (_, connection) = stream.get_ref();
-    let mut chain = Vec::new();
-    let mut unreadable = Vec::new();
-    for der in connection.peer_certificates().unwrap_or_default() {
-        match Details::read(der) {
-            Ok(details) => chain.push(details),
-            Err(error) => unreadable.push(error.explain().fact("server", address)),
+    Ok(Answer {
+        chain: connection.peer_certificates().unwrap_or_default().iter().map(|der| der.to_vec()).collect(),
+        version: connection.protocol_version(),
+        suite: connection.negotiated_cipher_suite().map(|suite| suite.suite()),
+        authorities: request.0.lock().take(),
+    })
+}
+
+impl Answer {
+    fn parse(self, place: &str) -> ServerInfo {
+        let (mut chain, mut unreadable) = (Vec::new(), Vec::new());
+        for der in &self.chain {
+            match Details::read(der) {
+                Ok(details) => chain.push(details),
+                Err(error) => unreadable.push(error.explain().fact("server", place)),
+            }
+        }
+        let version = match self.version {
+            Some(ProtocolVersion::TLSv1_3) => "TLS 1.3",
+            Some(ProtocolVersion::TLSv1_2) => "TLS 1.2",
+            Some(ProtocolVersion::TLSv1_1) => "TLS 1.1",
+            Some(ProtocolVersion::TLSv1_0) => "TLS 1.0",
+            Some(ProtocolVersion::SSLv3) => "SSL 3.0",
+            _ => "TLS",
+        };
+        let name = |der: &Vec<u8>| {
+            certus_pki::Subject::from_der(der)
+                .map_or_else(|_| "an invalid name".to_owned(), |name| name.to_string())
+        };
+        ServerInfo {
+            chain,
+            unreadable,
+            version: version.to_owned(),
+            suite: match self.suite {
+                Some(suite) => suite
+                    .as_str()
+                    .map_or_else(|| format!("cipher suite {:#06x}", u16::from(suite)), str::to_owned),
+                None => "the handshake did not end".to_owned(),
+            },
+            client_authorities: self
+                .authorities
+                .map(|names| names.iter().take(HINTS_MAX).map(name).collect()),
         }
     }
-    let version = match connection.protocol_version() {
-        Some(rustls::ProtocolVersion::TLSv1_3) => "TLS 1.3".to_owned(),
-        Some(rustls::ProtocolVersion::TLSv1_2) => "TLS 1.2".to_owned(),
-        other => format!("{other:?}"),
-    };
-    let suite = connection.negotiated_cipher_suite();
-    Ok(ServerInfo {
-        chain,
-        unreadable,
-        version,
-        suite: suite.map_or_else(String::new, |suite| format!("{:?}", suite.suite())),
-        client_authorities: request.0.lock().take(),
-    })
 }
 
 /// Adds a hint about --starttls, if the protocol is known from the server's greeting or from the port.
@@ -192,15 +291,11 @@ fn with_hint(diagnostic: Diagnostic, target: &Target, protocol: Option<Starttls>
 
 /// Records the authorities in the server's certificate request, and sends no certificate.
 #[derive(Debug, Default)]
-struct CertificateRequest(Mutex<Option<Vec<String>>>);
+struct CertificateRequest(Mutex<Option<Vec<Vec<u8>>>>);
 
 impl ResolvesClientCert for CertificateRequest {
     fn resolve(&self, hints: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let names = hints.iter().take(HINTS_MAX).map(|der| {
-            certus_pki::Subject::from_der(der)
-                .map_or_else(|_| "an invalid name".to_owned(), |s| s.to_string())
-        });
-        *self.0.lock() = Some(names.collect());
+        *self.0.lock() = Some(hints.iter().map(|der| der.to_vec()).collect());
         None
     }
 

@@ -4,6 +4,7 @@ mod encodings;
 mod export;
 mod inspection;
 mod issuance;
+mod old_servers;
 mod openssl_recipes;
 mod other_tools;
 mod outputs;

@@ -16,6 +16,7 @@ use certus_pki::pem::{self, PemError};
 use certus_pki::reader::Contents;
 use certus_pki::renewal::overdue_at;
 use certus_pki::{Diagnostic, Explain, Lifetime, UnixTime, error_code};
+use futures_util::future::join_all;
 use serde::Serialize;
 
 use crate::args::CertCheck;
@@ -132,14 +133,10 @@ pub(crate) async fn run(context: &Context, check: CertCheck) -> Result<Exit, Dia
         }
     }
     for some in servers.chunks(SERVERS_AT_ONCE) {
-        let ask = |target: Target| tokio::spawn(async move { probe::fetch(&target).await });
-        let asked: Vec<_> = some.iter().cloned().map(ask).collect();
-        for (target, served) in some.iter().zip(asked) {
-            match served.await {
-                Ok(Ok(served)) => state.server(&target.address, served),
-                Ok(Err(diagnostic)) => state.fail(&target.address, diagnostic),
-                Err(error) => state
-                    .fail(&target.address, Diagnostic::new(error_code::PEER_UNREACHABLE, error.to_string())),
+        for (place, served) in join_all(some.iter().map(probe::fetch_each)).await.into_iter().flatten() {
+            match served {
+                Ok(served) => state.server(&place, served),
+                Err(diagnostic) => state.fail(&place, diagnostic),
             }
         }
     }

@@ -37,6 +37,9 @@ struct Report {
     unreadable: Vec<UnreadableObject>,
     #[serde(skip_serializing_if = "Option::is_none")]
     server: Option<ServerData>,
+    /// The addresses of the server's name that serve other certificates than the first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    other_servers: Vec<ServerData>,
 }
 
 #[derive(Serialize)]
@@ -46,7 +49,7 @@ struct UnreadableObject {
     why: DiagnosticData,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 struct ServerData {
     address: String,
     version: String,
@@ -54,6 +57,7 @@ struct ServerData {
     asks_for_client_certificate: bool,
     client_authorities: Vec<String>,
     chain_expires_at: Option<String>,
+    chain_length: usize,
 }
 
 #[derive(Serialize)]
@@ -82,6 +86,8 @@ enum Object {
         key: PrivateKeyDetails,
         file: String,
     },
+    /// A server, whose certificates follow.
+    Server(String, ServerData),
     /// An object of a known type that is not parsed.
     Other(String),
     /// `fails` is set if the file is damaged. An unsupported key next to a certificate is no damage.
@@ -107,18 +113,38 @@ pub(crate) fn file(context: &Context, path: &Path, info: &Info) -> Result<Exit, 
         return Err(why.unwrap_or_else(nothing_known).fact("file", crate::input::display_path(path)));
     }
     add_key(&mut objects, info, passphrase.as_ref())?;
-    Ok(show(context, &objects, info, None))
+    Ok(show(context, &objects, info))
 }
 
-/// Shows the chain of a server, and what it requests from clients.
+/// Shows the chains of a server's addresses, and what each requests from clients.
 pub(crate) async fn server(context: &Context, target: &Target, info: &Info) -> Result<Exit, Diagnostic> {
-    let served = probe::fetch(target).await?;
+    let (mut objects, mut failed) = (Vec::new(), Vec::new());
+    for (place, served) in probe::fetch_each(target).await {
+        match served {
+            Ok(served) => objects.extend(objects_of_server(&place, served)),
+            Err(why) => failed.push((place, why)),
+        }
+    }
+    if objects.is_empty() && !failed.is_empty() {
+        return Err(failed.remove(0).1);
+    }
+    objects.extend(failed.into_iter().map(|(label, why)| Object::Unreadable {
+        label,
+        line: 0,
+        why,
+        fails: true,
+    }));
+    let passphrase = info.ca_args.passphrase_file.as_deref().map(secret::passphrase_to_open).transpose()?;
+    add_key(&mut objects, info, passphrase.as_ref())?;
+    Ok(show(context, &objects, info))
+}
+
+fn objects_of_server(address: &str, served: probe::ServerInfo) -> Vec<Object> {
     let client_auth = match &served.client_authorities {
         None => "no client certificate".to_owned(),
         Some(names) if names.is_empty() => "a client certificate from any CA".to_owned(),
         Some(names) => format!("a client certificate from {}", names.join(", or from ")),
     };
-    let address = &target.address;
     let parts = format!(
         "{address}   {}, {}\n  {:<11}  {client_auth}\n  {:<11}  {}; not verified: use `certus cert verify`",
         served.version,
@@ -128,24 +154,23 @@ pub(crate) async fn server(context: &Context, target: &Target, info: &Info) -> R
         count(served.chain.len() as u64, "certificate"),
     );
     let data = ServerData {
-        address: address.clone(),
+        address: address.to_owned(),
+        chain_length: served.chain.len(),
         version: served.version,
         suite: served.suite,
         asks_for_client_certificate: served.client_authorities.is_some(),
         client_authorities: served.client_authorities.unwrap_or_default(),
         chain_expires_at: probe::earliest_expiry(&served.chain).map(|end| end.to_string()),
     };
-    let mut objects: Vec<Object> =
-        served.chain.into_iter().map(|certificate| Object::Certificate(Box::new(certificate))).collect();
+    let mut objects = vec![Object::Server(parts, data)];
+    objects.extend(served.chain.into_iter().map(|certificate| Object::Certificate(Box::new(certificate))));
     objects.extend(served.unreadable.into_iter().map(|why| Object::Unreadable {
         label: pem::CERTIFICATE.to_owned(),
         line: 0,
         why,
         fails: true,
     }));
-    let passphrase = info.ca_args.passphrase_file.as_deref().map(secret::passphrase_to_open).transpose()?;
-    add_key(&mut objects, info, passphrase.as_ref())?;
-    Ok(show(context, &objects, info, Some((parts, data))))
+    objects
 }
 
 /// Returns the objects of a file, in order, and unreadable ones at the end.
@@ -230,7 +255,7 @@ fn add_key(
 }
 
 /// Prints the objects. The exit code reports damage, and a key of `--key` that does not match.
-fn show(context: &Context, objects: &[Object], info: &Info, server: Option<(String, ServerData)>) -> Exit {
+fn show(context: &Context, objects: &[Object], info: &Info) -> Exit {
     let now = format::now();
     let certificates = objects.iter().filter_map(|object| match object {
         Object::Certificate(details) => Some(details.as_ref()),
@@ -239,10 +264,6 @@ fn show(context: &Context, objects: &[Object], info: &Info, server: Option<(Stri
     let certificates: Vec<&Details> = certificates.collect();
     let mut report = Report::default();
     let mut parts = Vec::new();
-    if let Some((text, data)) = server {
-        parts.push(text);
-        report.server = Some(data);
-    }
     let mut is_damaged = false;
     for object in objects {
         match object {
@@ -265,11 +286,19 @@ fn show(context: &Context, objects: &[Object], info: &Info, server: Option<(Stri
                 parts.push(data.text());
                 report.keys.push(data);
             }
+            Object::Server(text, data) => {
+                parts.push(text.clone());
+                match report.server {
+                    None => report.server = Some(data.clone()),
+                    Some(_) => report.other_servers.push(data.clone()),
+                }
+            }
             Object::Other(text) => parts.push(text.clone()),
             Object::Unreadable { label, line, why, fails } => {
                 is_damaged |= fails;
+                let verdict = if label.contains(" at ") { "could not be read" } else { "is invalid" };
                 let place = if *line > 0 { format!(" on line {line}") } else { String::new() };
-                parts.push(format!("{label}{place} is invalid\n  {:<11}  {}", "why", diagnostic_line(why)));
+                parts.push(format!("{label}{place} {verdict}\n  {:<11}  {}", "why", diagnostic_line(why)));
                 let why = DiagnosticData::from(why);
                 report.unreadable.push(UnreadableObject { label: label.clone(), line: *line, why });
             }
