@@ -69,14 +69,18 @@ pub fn run(is_static: bool) -> ExitCode {
         }
     };
     let is_service = commands::is_daemon(&cli.command) && std::env::var_os("NOTIFY_SOCKET").is_some();
-    match runtime.block_on(commands::run(cli, terminal)) {
+    let code = match runtime.block_on(commands::run(cli, terminal)) {
         Ok(exit) => exit_code(exit),
         Err(diagnostic) if is_service => {
             terminal.error(&diagnostic);
             ExitCode::from(Exit::service_failure(&diagnostic))
         }
         Err(diagnostic) => failure_code(terminal, &diagnostic),
-    }
+    };
+    // A task that still ran would log in again.
+    drop(runtime);
+    certus_hsm::close();
+    code
 }
 
 /// Returns the exit code. If output could not be written, this is a failure.

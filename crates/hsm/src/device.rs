@@ -20,6 +20,10 @@ const WAITING_MAX: usize = 256;
 const RESERVED: usize = 4;
 /// A node waits 10 s for its manager, and needs time to ask another one.
 pub(crate) const SIGN_WITHIN: Duration = Duration::from_secs(5);
+/// A module may read a smart card or a whole key ring before its first login.
+pub(crate) const OPEN_WITHIN: Duration = Duration::from_secs(20);
+/// A device that does not answer sooner has to end its sessions by itself.
+const CLOSE_WITHIN: Duration = Duration::from_secs(3);
 /// A request whose turn comes later is refused. Otherwise an overloaded token would sign only for callers that have left.
 const TURN_WITHIN: Duration = Duration::from_secs(3);
 /// A smart card needs minutes for an RSA key, and a person for a PIN.
@@ -31,6 +35,7 @@ type Job = Box<dyn FnOnce(&mut Module) + Send>;
 struct Device {
     jobs: Sender<Job>,
     waiting: Arc<AtomicUsize>,
+    open_tokens: Arc<Mutex<Vec<KeyUri>>>,
 }
 
 static DEVICES: Mutex<BTreeMap<PathBuf, Device>> = Mutex::new(BTreeMap::new());
@@ -41,6 +46,8 @@ pub(crate) fn call<T: Send + 'static>(
     limit: Duration,
     job: impl FnOnce(&mut Module) -> Result<T, Diagnostic> + Send + 'static,
 ) -> Result<T, Diagnostic> {
+    let is_open = device_of(uri.module())?.open_tokens.lock().contains(&uri.token());
+    let limit = if is_open { limit } else { limit.max(OPEN_WITHIN + SIGN_WITHIN) };
     let limit = if SETTINGS.read().prompt.is_some() { SLOW_WITHIN } else { limit };
     let (answer, answered) = sync_channel(1);
     submit(uri, WAITING_MAX + RESERVED, limit, move |module| drop(answer.send(job(module))))?;
@@ -65,6 +72,20 @@ pub(crate) async fn request<T: Send + 'static>(
     tokio::time::timeout(SIGN_WITHIN, answered).await.map_err(|_| silent(SIGN_WITHIN))?.map_err(|_| busy())
 }
 
+/// Ends the sessions of all modules. Some devices have only a few, and keep those of a process that has exited.
+pub fn close() {
+    let (done, all_done) = channel::<()>();
+    for device in DEVICES.lock().values() {
+        let done = done.clone();
+        let _ = device.jobs.send(Box::new(move |module| {
+            module.finalise();
+            drop(done);
+        }));
+    }
+    drop(done);
+    let _ = all_done.recv_timeout(CLOSE_WITHIN);
+}
+
 /// Queues a job, unless `waiting_max` others wait. It is dropped if its turn comes after `limit`.
 fn submit(
     uri: &KeyUri,
@@ -72,7 +93,7 @@ fn submit(
     limit: Duration,
     job: impl FnOnce(&mut Module) + Send + 'static,
 ) -> Result<(), Diagnostic> {
-    let Device { jobs, waiting } = device_of(uri.module())?;
+    let Device { jobs, waiting, .. } = device_of(uri.module())?;
     if waiting
         .try_update(Ordering::Relaxed, Ordering::Relaxed, |count| (count < waiting_max).then_some(count + 1))
         .is_err()
@@ -104,15 +125,17 @@ fn device_of(path: PathBuf) -> Result<Device, Diagnostic> {
 
 fn start(path: PathBuf) -> Result<Device, Diagnostic> {
     let (jobs, queue) = channel::<Job>();
+    let open_tokens = Arc::<Mutex<_>>::default();
+    let shown = Arc::clone(&open_tokens);
     let serve = move || {
-        let mut module = Module::new(path);
+        let mut module = Module::new(path, shown);
         queue.into_iter().for_each(|job| job(&mut module));
     };
     let started = std::thread::Builder::new().name("pkcs11".to_owned()).spawn(serve);
     started.map_err(|error| {
         unavailable("no thread for the PKCS#11 module could be started").fact("because", error)
     })?;
-    Ok(Device { jobs, waiting: Arc::default() })
+    Ok(Device { jobs, waiting: Arc::default(), open_tokens })
 }
 
 fn busy() -> Diagnostic {

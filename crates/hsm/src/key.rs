@@ -1,22 +1,22 @@
 //! The key of a CA, wherever it is, and the reference that stands in a file for a key in a token.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use certus_pki::key::SigningError;
-use certus_pki::{Diagnostic, Explain, KeyType, PrivateKey, PublicKey, Signer, pem};
+use certus_pki::{Diagnostic, Explain, KeyType, PrivateKey, PublicKey, Sha256, Signer, error_code, pem};
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
-use crate::device::{self, SIGN_WITHIN, SLOW_WITHIN};
+use crate::device::{self, OPEN_WITHIN, SIGN_WITHIN, SLOW_WITHIN};
 use crate::objects::Token;
-use crate::{KeyUri, SETTINGS, unavailable, unusable};
+use crate::{KeyUri, SETTINGS, TRIAL_MESSAGE, unavailable, unusable};
 
-/// The first login to a network HSM takes longer than a signature.
-const OPEN_WITHIN: Duration = Duration::from_secs(20);
-/// The message for test signatures. It is not DER, so its signature cannot pass for that of a certificate or a CRL.
-pub const TRIAL_MESSAGE: &[u8] = b"certus checks this key";
+/// The keys that this process has handed out for new intermediates, which may not be on record yet.
+static TAKEN: Mutex<BTreeSet<Sha256>> = Mutex::new(BTreeSet::new());
 
 /// The place of a new key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,14 +76,47 @@ impl CaKey {
                 return PrivateKey::generate(key_type).map(CaKey::Memory).map_err(|error| error.explain());
             }
             KeyPlace::Token(uri) => uri.clone(),
-            KeyPlace::Beside(uri) => {
-                let mut random = [0; 4];
-                aws_lc_rs::rand::fill(&mut random)
-                    .map_err(|_| unavailable("the system has no randomness"))?;
-                uri.sibling(u32::from_be_bytes(random))
-            }
+            KeyPlace::Beside(uri) => uri.sibling(random_number()?),
         };
         TokenKey::open_or(&uri, move |token, uri| token.generate(uri, key_type)).map(CaKey::Token)
+    }
+
+    /// Generates a key [beside](KeyPlace::Beside) `place`. If the token does not permit that, takes one that was made ahead
+    /// with the vendor's tool, and is not among the `used` ones.
+    ///
+    /// # Errors
+    /// The token is absent, or has no such key either.
+    pub fn create_or_take(place: &KeyUri, key_type: KeyType, used: Vec<Sha256>) -> Result<CaKey, Diagnostic> {
+        require_writable()?;
+        // With the short limit first: a token that hangs must not hold the caller for minutes.
+        let new = place.sibling(random_number()?);
+        in_token(&new, OPEN_WITHIN, |token, uri| token.find(uri))?;
+        // The inner error is no failure of the token, which would cost all keys a new login.
+        let key = in_token(place, SLOW_WITHIN, move |token, place| {
+            let refusal = match token.generate(&new, key_type) {
+                Ok(public) => return Ok(Ok((new.clone(), public))),
+                Err(why) => why,
+            };
+            let mut spare = token
+                .made_ahead(place)?
+                .into_iter()
+                .filter(|(_, key)| key.key_type() == key_type && !used.contains(&key.hash()));
+            match spare.find(|(_, key)| !TAKEN.lock().contains(&key.hash())) {
+                Some(found) => Ok(Ok(found)),
+                None if refusal.code == error_code::HARDWARE_KEY => {
+                    Ok(Err(needs_key(place, key_type, refusal)))
+                }
+                None => Err(refusal),
+            }
+        });
+        let (uri, public) = key??;
+        let mut key = TokenKey::new(uri, public);
+        *key.is_destroyed_on_drop.get_mut() = key.uri.is_numbered();
+        key.is_taken = TAKEN.lock().insert(key.public.hash());
+        if !key.is_taken {
+            return Err(unavailable("another intermediate CA has just taken the same key").hint("try again"));
+        }
+        key.check().map(|()| CaKey::Token(key))
     }
 
     /// Reads what [`CaKey::to_document`] returned. It does not touch a token.
@@ -147,6 +180,8 @@ pub struct TokenKey {
     public: PublicKey,
     /// True from the key's creation until its reference is stored. Failed attempts must not fill the token.
     is_destroyed_on_drop: AtomicBool,
+    /// True if it has an entry in [`TAKEN`].
+    is_taken: bool,
     /// The requests that found the queue full, or waited too long in it.
     turned_away: AtomicUsize,
 }
@@ -158,6 +193,7 @@ impl TokenKey {
             uri,
             public,
             is_destroyed_on_drop: AtomicBool::new(false),
+            is_taken: false,
             turned_away: AtomicUsize::new(0),
         }
     }
@@ -257,6 +293,14 @@ impl TokenKey {
         self.time_signature().map(drop)
     }
 
+    /// Checks that the token has a key with this name. That leaves no signature in the device's audit log.
+    ///
+    /// # Errors
+    /// The token or the key is absent.
+    pub fn check_presence(&self) -> Result<(), Diagnostic> {
+        in_token(&self.uri, SIGN_WITHIN, |token, uri| token.require(uri).map(drop))
+    }
+
     /// Returns how long the token takes for a signature, without the login and the queue.
     ///
     /// # Errors
@@ -336,6 +380,9 @@ impl Drop for TokenKey {
             // If that fails, an unused key remains.
             let _ = self.destroy();
         }
+        if self.is_taken {
+            TAKEN.lock().remove(&self.public.hash());
+        }
     }
 }
 
@@ -356,6 +403,23 @@ impl<F: Fn(&[u8]) -> Result<Vec<u8>, Diagnostic>> Signer for Reporting<'_, F> {
             SigningError { key_type: self.public.key_type() }
         })
     }
+}
+
+fn random_number() -> Result<u32, Diagnostic> {
+    let mut random = [0; 4];
+    aws_lc_rs::rand::fill(&mut random).map_err(|_| unavailable("the system has no randomness"))?;
+    Ok(u32::from_be_bytes(random))
+}
+
+/// Explains that a token, which has refused to generate a key, has no unused one.
+fn needs_key(place: &KeyUri, key_type: KeyType, refusal: Diagnostic) -> Diagnostic {
+    let label = place.text("object").unwrap_or("LABEL");
+    let why =
+        unusable(format!("the PKCS#11 token generates no {key_type} key for Certus, and has no unused one"));
+    Diagnostic { facts: refusal.facts, ..why }.fact("because", refusal.message).fact("key", place.location()).hint(format!(
+        "make one with the vendor's tool, with a label such as `{label}-2`, or choose another --key-type. If a running \
+         manager has not found it after a minute, restart it"
+    ))
 }
 
 fn require_writable() -> Result<(), Diagnostic> {

@@ -10,6 +10,7 @@ mod key;
 mod module;
 mod objects;
 mod pin;
+mod templates;
 mod uri;
 
 use std::path::PathBuf;
@@ -18,8 +19,12 @@ use certus_pki::{Diagnostic, error_code};
 use parking_lot::RwLock;
 use zeroize::Zeroizing;
 
-pub use key::{CaKey, KeyPlace, TRIAL_MESSAGE, TokenKey};
+pub use device::close;
+pub use key::{CaKey, KeyPlace, TokenKey};
 pub use uri::KeyUri;
+
+/// The message for test signatures. It is not DER, so its signature cannot pass for that of a certificate or a CRL.
+pub const TRIAL_MESSAGE: &[u8] = b"certus checks this key";
 
 /// The settings of this process.
 #[derive(Clone)]

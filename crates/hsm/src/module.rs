@@ -6,12 +6,14 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use certus_pki::{Diagnostic, error_code};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
 use cryptoki::error::{Error, RvError};
 use cryptoki::slot::{Slot, TokenInfo};
+use parking_lot::Mutex;
 
 use crate::error::failed;
 use crate::objects::Token;
@@ -29,17 +31,20 @@ pub(crate) struct Module {
     library: Option<Pkcs11>,
     is_initialised: bool,
     tokens: BTreeMap<KeyUri, Token>,
+    /// The names of `tokens`, for the threads that wait.
+    open_tokens: Arc<Mutex<Vec<KeyUri>>>,
     /// The keys that have failed even with a new context, and when.
     failing: BTreeMap<KeyUri, Instant>,
 }
 
 impl Module {
-    pub(crate) fn new(path: PathBuf) -> Module {
+    pub(crate) fn new(path: PathBuf, open_tokens: Arc<Mutex<Vec<KeyUri>>>) -> Module {
         Module {
             path,
             library: None,
             is_initialised: false,
             tokens: BTreeMap::new(),
+            open_tokens,
             failing: BTreeMap::new(),
         }
     }
@@ -83,6 +88,7 @@ impl Module {
     /// Logs out of all tokens, and ends the context.
     pub(crate) fn finalise(&mut self) {
         self.tokens.clear();
+        self.open_tokens.lock().clear();
         if let Some(library) = self.library.clone().filter(|_| std::mem::take(&mut self.is_initialised)) {
             // It fails if the device is gone. The next initialisation reports that.
             let _ = library.finalize();
@@ -104,6 +110,7 @@ impl Module {
             let session = session.map_err(failed)?;
             pin::log_in(&session, cryptoki::session::UserType::User, &info, uri)?;
             self.tokens.insert(name.clone(), Token::new(slot, session, info));
+            *self.open_tokens.lock() = self.tokens.keys().cloned().collect();
         }
         Ok(self.tokens.get_mut(&name).expect("it was inserted above"))
     }
@@ -172,9 +179,9 @@ fn find_token(library: &Pkcs11, uri: &KeyUri) -> Result<(Slot, TokenInfo), Diagn
             ("slot-description", reader.as_ref().map_or("", |reader| reader.slot_description())),
             ("slot-manufacturer", reader.as_ref().map_or("", |reader| reader.manufacturer_id())),
         ];
-        attributes
-            .iter()
-            .all(|(name, value)| uri.text(name).is_none_or(|wanted| wanted == value.trim_end_matches('\0')))
+        attributes.iter().all(|(name, value)| {
+            uri.text(name).is_none_or(|wanted| wanted == value.trim_end_matches(['\0', ' ']))
+        })
     });
     let list = |tokens: &[(Slot, TokenInfo)]| {
         let named: Vec<String> = tokens

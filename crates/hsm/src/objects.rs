@@ -9,7 +9,8 @@ use cryptoki::session::{Session, UserType};
 use cryptoki::slot::{Slot, TokenInfo};
 
 use crate::error::failed;
-use crate::{KeyUri, encoding, pin, unusable};
+use crate::templates::{Templates, adapting, names_in};
+use crate::{KeyUri, TRIAL_MESSAGE, encoding, pin, unusable};
 
 /// The most keys that an error lists.
 const NAMED_MAX: usize = 10;
@@ -48,17 +49,9 @@ impl Token {
         public: &PublicKey,
         message: &[u8],
     ) -> Result<Vec<u8>, Diagnostic> {
-        let sign_by = |handle| Ok((handle, self.sign_by(handle, uri, public.key_type(), message)?));
         let (handle, signature) = match self.handles.get(&public.hash()) {
-            Some(handle) => sign_by(*handle)?,
-            None => {
-                let first = self.handle(uri)?;
-                // For example, a TPM signs a digest with RSA only if the key may also decrypt.
-                sign_by(first).or_else(|why: Diagnostic| match why.code {
-                    error_code::HARDWARE_PIN => Err(why),
-                    _ => sign_by(Handle { hashes: !first.hashes, ..first }).map_err(|_| why),
-                })?
-            }
+            Some(handle) => (*handle, self.sign_by(*handle, uri, public.key_type(), message)?),
+            None => self.sign_first(uri, public.key_type(), message)?,
         };
         // Each time: a device can fail silently, or give the handle of a deleted key to another one.
         if !encoding::is_valid(public, message, &signature) {
@@ -71,6 +64,22 @@ impl Token {
         }
         self.handles.insert(public.hash(), handle);
         Ok(signature)
+    }
+
+    /// Signs with a key that has not signed yet. Also returns the way in which it does.
+    fn sign_first(
+        &self,
+        uri: &KeyUri,
+        key_type: KeyType,
+        message: &[u8],
+    ) -> Result<(Handle, Vec<u8>), Diagnostic> {
+        let sign_by = |handle| Ok((handle, self.sign_by(handle, uri, key_type, message)?));
+        let first = self.handle(uri)?;
+        // For example, a TPM signs a digest with RSA only if the key may also decrypt.
+        sign_by(first).or_else(|why: Diagnostic| match why.code {
+            error_code::HARDWARE_PIN => Err(why),
+            _ => sign_by(Handle { hashes: !first.hashes, ..first }).map_err(|_| why),
+        })
     }
 
     fn handle(&self, uri: &KeyUri) -> Result<Handle, Diagnostic> {
@@ -112,44 +121,75 @@ impl Token {
         if is_rsa { Ok(raw) } else { encoding::ecdsa_signature(&raw) }
     }
 
-    /// Returns the public half of the key, from its own object, from the private one, or from a certificate.
+    /// Returns the public half of the key: from the private object, from its own, or from a certificate.
     pub(crate) fn public_key(&self, uri: &KeyUri) -> Result<PublicKey, Diagnostic> {
-        use AttributeType::{EcParams, EcPoint, Modulus, PublicExponent, Value};
         let private = self.require(uri)?;
-        let of_key = |object| {
-            [[EcParams, EcPoint], [Modulus, PublicExponent]]
-                .iter()
-                .find_map(|wanted| encoding::public_key(&self.attributes(object, wanted)))
-        };
-        let of_certificate = |object| match &self.attributes(object, &[Value])[..] {
+        if let Some(key) = self.key_in(private) {
+            return Ok(key);
+        }
+        let of_certificate = |object| match &self.attributes(object, &[AttributeType::Value])[..] {
             [Attribute::Value(der)] => Some(Certificate::from_der(der).ok()?.public_key),
             _ => None,
         };
-        let found =
-            self.companions(private, ObjectClass::PUBLIC_KEY).into_iter().chain([private]).find_map(of_key);
-        found.or_else(|| self.companions(private, ObjectClass::CERTIFICATE).into_iter().find_map(of_certificate)).ok_or_else(|| {
-            unusable("the PKCS#11 token has no public key of a supported type for this key")
-                .hint("use P-256, P-384 or RSA of at least 2048 bits, and store the public key with the same id")
+        let mut keys = Vec::from_iter(
+            self.companions(private, ObjectClass::PUBLIC_KEY).into_iter().filter_map(|one| self.key_in(one)),
+        );
+        keys.extend(
+            self.companions(private, ObjectClass::CERTIFICATE).into_iter().filter_map(of_certificate),
+        );
+        keys.dedup();
+        if keys.len() > 1 {
+            // Keys without an id cannot be told apart by their attributes.
+            let mut types = Vec::from_iter(keys.iter().map(PublicKey::key_type));
+            types.sort_by_key(ToString::to_string);
+            types.dedup();
+            let signed = Vec::from_iter(
+                types.into_iter().filter_map(|one| self.sign_first(uri, one, TRIAL_MESSAGE).ok()),
+            );
+            keys.retain(|key| {
+                signed.iter().any(|(_, signature)| encoding::is_valid(key, TRIAL_MESSAGE, signature))
+            });
+        }
+        keys.pop().ok_or_else(|| {
+            unusable("the PKCS#11 token has no public key of a supported type for this key").hint(
+                "use P-256, P-384 or RSA of at least 2048 bits, and store the public key with the same id",
+            )
         })
+    }
+
+    fn key_in(&self, object: ObjectHandle) -> Option<PublicKey> {
+        use AttributeType::{EcParams, EcPoint, Modulus, PublicExponent};
+        [[EcParams, EcPoint], [Modulus, PublicExponent]]
+            .iter()
+            .find_map(|wanted| encoding::public_key(&self.attributes(object, wanted)))
     }
 
     /// Generates a key that can never be read, and returns its public half.
     pub(crate) fn generate(&self, uri: &KeyUri, key_type: KeyType) -> Result<PublicKey, Diagnostic> {
-        let (mut private, mut public) = templates(uri)?;
-        let mechanism = if let KeyType::Rsa(bits) = key_type {
-            public.extend([
-                Attribute::ModulusBits(std::ffi::c_ulong::from(bits).into()),
-                Attribute::PublicExponent(vec![1, 0, 1]),
-            ]);
-            private.push(Attribute::KeyType(cryptoki::object::KeyType::RSA));
+        let Templates { private, public } =
+            Templates::to_generate(uri, key_type, self.info.manufacturer_id())?;
+        let mechanism = if let KeyType::Rsa(_) = key_type {
             Mechanism::RsaPkcsKeyPairGen
         } else {
-            public.push(encoding::curve(key_type)?);
-            private.push(Attribute::KeyType(cryptoki::object::KeyType::EC));
             Mechanism::EccKeyPairGen
         };
-        let pair = self.session.generate_key_pair(&mechanism, &public, &private).map_err(failed)?;
+        let pair = adapting(&public, |public| self.session.generate_key_pair(&mechanism, public, &private))
+            .map_err(failed)?;
         self.public_key(uri).inspect_err(|_| self.discard(&[pair.0, pair.1]))
+    }
+
+    /// Returns the keys that were [made ahead](KeyUri::is_made_ahead_for) for `place`, in the order of their labels.
+    pub(crate) fn made_ahead(&self, place: &KeyUri) -> Result<Vec<(KeyUri, PublicKey)>, Diagnostic> {
+        let all = self.session.find_objects(&[Attribute::Class(ObjectClass::PRIVATE_KEY)]).map_err(failed)?;
+        let mut uris = Vec::from_iter(
+            all.into_iter().map(|key| self.names_of(key)).map(|(label, id)| place.of_key(&label, &id)),
+        );
+        uris.retain(|uri| uri.is_made_ahead_for(place));
+        uris.sort_by_key(|uri| (uri.get("object").map(|label| (label.len(), label.to_vec())), uri.clone()));
+        Ok(uris
+            .into_iter()
+            .filter_map(|uri| self.public_key(&uri).ok().map(|public| (uri, public)))
+            .collect())
     }
 
     /// Stores a PKCS#8 key so that it cannot be read again, and returns its public half as the token has it.
@@ -159,14 +199,21 @@ impl Token {
         document: &[u8],
         key: &PublicKey,
     ) -> Result<PublicKey, Diagnostic> {
-        let (mut private, mut public) = templates(uri)?;
+        let Templates { mut private, mut public } = Templates::of(uri, self.info.manufacturer_id())?;
         encoding::add_material(document, key, &mut private, &mut public)?;
         let created = self.session.create_object(&private);
         encoding::erase(private);
-        let private = created.map_err(failed)?;
-        let public =
-            self.session.create_object(&public).map_err(failed).inspect_err(|_| self.discard(&[private]))?;
-        self.public_key(uri).inspect_err(|_| self.discard(&[private, public]))
+        let mut made = vec![created.map_err(failed)?];
+        match adapting(&public, |public| self.session.create_object(public)) {
+            Ok(public) => made.push(public),
+            // A YubiHSM derives the public object, and refuses another.
+            Err(_) if self.public_key(uri).is_ok() => {}
+            Err(error) => {
+                self.discard(&made);
+                return Err(failed(error));
+            }
+        }
+        self.public_key(uri).inspect_err(|_| self.discard(&made))
     }
 
     /// Destroys new objects by their handles, because their URI may never find them. For example, SoftHSM can lose a
@@ -184,12 +231,23 @@ impl Token {
         if self.public_key(uri)? != *public {
             return Ok(());
         }
-        let public = self.companions(private, ObjectClass::PUBLIC_KEY).into_iter().take(1);
-        public.chain([private]).try_for_each(|object| self.session.destroy_object(object)).map_err(failed)
+        let mut halves = self.companions(private, ObjectClass::PUBLIC_KEY);
+        halves.retain(|half| self.key_in(*half).as_ref() == Some(public));
+        self.session.destroy_object(private).map_err(failed)?;
+        // Some devices have one object for both halves.
+        self.discard(&halves);
+        Ok(())
     }
 
     /// Returns the private key of `uri`, if there is one.
     pub(crate) fn find(&self, uri: &KeyUri) -> Result<Option<ObjectHandle>, Diagnostic> {
+        match (self.find_exactly(uri)?, uri.as_of_opensc()) {
+            (None, Some(meant)) => self.find_exactly(&meant),
+            (found, _) => Ok(found),
+        }
+    }
+
+    fn find_exactly(&self, uri: &KeyUri) -> Result<Option<ObjectHandle>, Diagnostic> {
         let mut wanted = names_in(uri)?;
         wanted.push(Attribute::Class(ObjectClass::PRIVATE_KEY));
         match &self.session.find_objects(&wanted).map_err(failed)?[..] {
@@ -201,7 +259,7 @@ impl Token {
         }
     }
 
-    fn require(&self, uri: &KeyUri) -> Result<ObjectHandle, Diagnostic> {
+    pub(crate) fn require(&self, uri: &KeyUri) -> Result<ObjectHandle, Diagnostic> {
         self.find(uri)?.ok_or_else(|| {
             let all =
                 self.session.find_objects(&[Attribute::Class(ObjectClass::PRIVATE_KEY)]).unwrap_or_default();
@@ -211,12 +269,12 @@ impl Token {
         })
     }
 
-    /// Returns the objects of a class that belong to a private key: those with its id and label, or else with its id.
+    /// Returns the objects of a class that may belong to a private key: those with its id and label, or else with its id.
     fn companions(&self, private: ObjectHandle, class: ObjectClass) -> Vec<ObjectHandle> {
         let find = |names: &[AttributeType]| {
             let mut wanted = self.attributes(private, names);
             wanted.push(Attribute::Class(class));
-            self.session.find_objects(&wanted).ok().filter(|found| wanted.len() > 1 && !found.is_empty())
+            self.session.find_objects(&wanted).ok().filter(|found| !found.is_empty())
         };
         find(&[AttributeType::Id, AttributeType::Label])
             .or_else(|| find(&[AttributeType::Id]))
@@ -224,14 +282,10 @@ impl Token {
     }
 
     fn list(&self, keys: &[ObjectHandle]) -> String {
-        let name = |key: &ObjectHandle| match &self
-            .attributes(*key, &[AttributeType::Label, AttributeType::Id])[..]
-        {
-            [Attribute::Label(label), Attribute::Id(id)] => {
-                let id: String = id.iter().map(|byte| percent_encoding::percent_encode_byte(*byte)).collect();
-                format!("object={};id={id}", String::from_utf8_lossy(label))
-            }
-            _ => "one without a name".to_owned(),
+        let name = |key: &ObjectHandle| {
+            let (label, id) = self.names_of(*key);
+            let id: String = id.iter().map(|byte| percent_encoding::percent_encode_byte(*byte)).collect();
+            format!("object={};id={id}", String::from_utf8_lossy(&label))
         };
         if keys.is_empty() {
             "none".to_owned()
@@ -241,43 +295,17 @@ impl Token {
         }
     }
 
+    /// Returns the label and the id of an object. Either may be empty.
+    fn names_of(&self, object: ObjectHandle) -> (Vec<u8>, Vec<u8>) {
+        let value = |wanted| match self.attributes(object, &[wanted]).pop() {
+            Some(Attribute::Label(value) | Attribute::Id(value)) => value,
+            _ => Vec::new(),
+        };
+        (value(AttributeType::Label), value(AttributeType::Id))
+    }
+
     /// Returns those of the attributes that the object has.
     fn attributes(&self, object: ObjectHandle, wanted: &[AttributeType]) -> Vec<Attribute> {
         self.session.get_attributes(object, wanted).unwrap_or_default()
     }
-}
-
-fn names_in(uri: &KeyUri) -> Result<Vec<Attribute>, Diagnostic> {
-    let label = uri.get("object").map(|label| Attribute::Label(label.to_vec()));
-    let names: Vec<Attribute> =
-        label.into_iter().chain(uri.get("id").map(|id| Attribute::Id(id.to_vec()))).collect();
-    if names.is_empty() {
-        return Err(
-            unusable("the PKCS#11 URI names no key").hint("add ;object=LABEL, and put the URI in quotes")
-        );
-    }
-    Ok(names)
-}
-
-/// Returns the attributes of a new private key and of its public key.
-fn templates(uri: &KeyUri) -> Result<(Vec<Attribute>, Vec<Attribute>), Diagnostic> {
-    use Attribute::*;
-    let mut both = names_in(uri)?;
-    both.push(Token(true));
-    // Other tools pair the two objects by their id.
-    if let (None, Some(label)) = (uri.get("id"), uri.get("object")) {
-        both.push(Id(Sha256::of(label).as_bytes()[..8].to_vec()));
-    }
-    let private = [
-        Class(ObjectClass::PRIVATE_KEY),
-        Private(true),
-        Sensitive(true),
-        Extractable(false),
-        Sign(true),
-        Decrypt(false),
-        Unwrap(false),
-    ];
-    // No usages: tpm2-pkcs11 derives others for the public key, and refuses a template that differs.
-    let public = [Class(ObjectClass::PUBLIC_KEY), Private(false), Wrap(false)];
-    Ok(([&both[..], &private].concat(), [&both[..], &public].concat()))
 }

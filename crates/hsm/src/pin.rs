@@ -111,7 +111,10 @@ fn once(
     attempt: impl FnOnce() -> Result<(), Diagnostic>,
 ) -> Result<(), Diagnostic> {
     let refusals = Refusals::of(token);
-    let hint = format!("correct {}. If the PIN is right, delete {}", file.display(), refusals.file.display());
+    let blank =
+        if pin.as_str().trim() == pin.as_str() { "" } else { ", whose PIN begins or ends with a blank" };
+    let hint =
+        format!("correct {}{blank}. If the PIN is right, delete {}", file.display(), refusals.file.display());
     let log_in_by_hand = "check the PIN, and log in once with the vendor's tool";
     if refusals.has(pin) {
         return Err(refused("the PKCS#11 token has refused this PIN, so it is not tried again").hint(hint));

@@ -16,8 +16,11 @@ const TOKEN: [&str; 7] =
     ["token", "serial", "manufacturer", "model", "slot-id", "slot-description", "slot-manufacturer"];
 const OBJECT: [&str; 2] = ["object", "id"];
 const ACCESS: [&str; 3] = ["module-path", "module-name", "pin-source"];
+/// Lets the device export a new key under a wrapping key, which is how some make their backups.
+const EXTRACTABLE: &str = "extractable";
 /// Other tools print these. They select nothing here: the private and the public key are needed, and one module is loaded.
-const IGNORED: [&str; 4] = ["type", "library-description", "library-manufacturer", "library-version"];
+const IGNORED: [&str; 5] =
+    ["type", "object-type", "library-description", "library-manufacturer", "library-version"];
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const ESCAPED_IN_QUERY: &AsciiSet = &ESCAPED.remove(b'/');
 /// Enough for all attributes and two long paths.
@@ -45,7 +48,7 @@ impl KeyUri {
     /// Returns the URI without the module and the PIN's file, which are of one machine.
     #[must_use]
     pub fn location(&self) -> KeyUri {
-        self.without(&ACCESS)
+        self.without(&ACCESS).without(&[EXTRACTABLE])
     }
 
     /// Returns true if the PIN is in a file, so that nobody has to type it.
@@ -53,9 +56,55 @@ impl KeyUri {
         self.get("pin-source").is_some()
     }
 
-    /// Returns true if this key was made [beside](crate::KeyPlace::Beside) `other`.
+    /// Returns true if a new key may leave the token in wrapped form.
+    pub fn is_extractable(&self) -> bool {
+        self.text(EXTRACTABLE) == Some("true")
+    }
+
+    /// Returns true if this key was made [beside](crate::KeyPlace::Beside) `other`, or ahead for it.
     pub fn is_beside(&self, other: &KeyUri) -> bool {
-        self.sibling(0).location() == other.sibling(0).location()
+        self.sibling(0).location() == other.sibling(0).location() || self.is_made_ahead_for(other)
+    }
+
+    /// Returns true if the label is of the kind that Certus gives the keys that it generates beside others.
+    pub fn is_numbered(&self) -> bool {
+        self.text("object").is_some_and(|label| stem(label) != label)
+    }
+
+    /// Returns true if this key has the label of `place`, perhaps with a suffix: `m1-2`, but not `m10`.
+    pub(crate) fn is_made_ahead_for(&self, place: &KeyUri) -> bool {
+        let is_named = match place.text("object") {
+            Some(stem) => self
+                .text("object")
+                .and_then(|label| label.strip_prefix(stem))
+                .is_some_and(|rest| !rest.starts_with(char::is_alphanumeric)),
+            None => place.get("id").is_some() && self.get("id") == place.get("id"),
+        };
+        is_named && self.has_token_of(place) && !self.is_numbered()
+    }
+
+    /// Returns the URI of the key with this label and id in the same token.
+    pub(crate) fn of_key(&self, label: &[u8], id: &[u8]) -> KeyUri {
+        let mut uri = self.token();
+        uri.0.extend(
+            [("object", label), ("id", id)]
+                .into_iter()
+                .filter(|(_, value)| !value.is_empty())
+                .map(|(name, value)| (name, value.to_vec())),
+        );
+        uri
+    }
+
+    /// Returns the URI as OpenSC means it, whose `pkcs11-tool` prints an id with a single `%`, such as `%0a1b`.
+    pub(crate) fn as_of_opensc(&self) -> Option<KeyUri> {
+        let (first, digits) = self.get("id")?.split_first()?;
+        let byte = |pair: &[u8]| {
+            u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok().filter(|_| pair.len() == 2)
+        };
+        let id = std::iter::once(Some(*first)).chain(digits.chunks(2).map(byte)).collect::<Option<_>>()?;
+        let mut uri = self.clone();
+        uri.0.insert("id", id);
+        (uri != *self).then_some(uri)
     }
 
     /// Returns true if both select their token in the same way.
@@ -72,16 +121,13 @@ impl KeyUri {
 
     /// Returns the URI without the key.
     pub(crate) fn token(&self) -> KeyUri {
-        self.without(&OBJECT)
+        self.without(&OBJECT).without(&[EXTRACTABLE])
     }
 
     /// Returns the URI of another key in the same token. Its label ends in `number`, instead of an earlier number.
     pub(crate) fn sibling(&self, number: u32) -> KeyUri {
-        let label = self.text("object").unwrap_or("certus");
-        let is_number =
-            |(_, end): &(&str, &str)| end.len() == 8 && end.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let stem = label.rsplit_once('-').filter(is_number).map_or(label, |(stem, _)| stem);
-        let mut uri = self.token();
+        let stem = stem(self.text("object").unwrap_or("certus"));
+        let mut uri = self.without(&OBJECT);
         uri.0.insert("object", format!("{stem}-{number:08x}").into_bytes());
         uri
     }
@@ -127,10 +173,10 @@ impl KeyUri {
             return Err(unusable("a PIN is never part of a URI: other users can see arguments")
                 .hint("put the PIN into a file of mode 0600, and use ?pin-source=FILE"));
         }
-        if IGNORED.contains(&name) {
+        if IGNORED.contains(&name) || (name, value) == ("id", "") {
             return Ok(());
         }
-        let known = [&TOKEN[..], &OBJECT, &ACCESS].concat();
+        let known = [&TOKEN[..], &OBJECT, &ACCESS, &[EXTRACTABLE]].concat();
         let name = *known
             .iter()
             .find(|known| **known == name)
@@ -140,8 +186,14 @@ impl KeyUri {
             return Err(malformed(&format!("has a `%` without two hexadecimal digits in `{name}`")));
         }
         let mut value: Vec<u8> = percent_decode_str(value).collect();
+        if name == EXTRACTABLE && !matches!(&value[..], b"true" | b"false") {
+            return Err(malformed("needs `true` or `false` for `extractable`"));
+        }
+        // A token may have no label or serial number, and some pad them with zero bytes.
+        let is_of_token = TOKEN.contains(&name);
+        while is_of_token && value.pop_if(|last| matches!(last, 0 | b' ')).is_some() {}
         let text = std::str::from_utf8(&value).ok().filter(|text| !text.contains(char::is_control));
-        if value.is_empty() || (name != "id" && text.is_none()) {
+        if (value.is_empty() && !is_of_token) || (name != "id" && text.is_none()) {
             return Err(malformed(&format!("has an empty or unprintable `{name}`")));
         }
         if let Some(text) = text.filter(|_| matches!(name, "module-path" | "pin-source")) {
@@ -193,9 +245,16 @@ impl fmt::Display for KeyUri {
                 .collect()
         };
         write!(f, "{SCHEME}{}", encode(&[&TOKEN[..], &OBJECT].concat(), ESCAPED).join(";"))?;
-        let query = encode(&ACCESS, ESCAPED_IN_QUERY);
+        let query = encode(&[&ACCESS[..], &[EXTRACTABLE]].concat(), ESCAPED_IN_QUERY);
         if query.is_empty() { Ok(()) } else { write!(f, "?{}", query.join("&")) }
     }
+}
+
+/// Returns a label without the number that [`KeyUri::sibling`] adds.
+fn stem(label: &str) -> &str {
+    let is_number =
+        |(_, end): &(&str, &str)| end.len() == 8 && end.bytes().all(|byte| byte.is_ascii_hexdigit());
+    label.rsplit_once('-').filter(is_number).map_or(label, |(stem, _)| stem)
 }
 
 fn malformed(problem: &str) -> Diagnostic {
@@ -214,6 +273,36 @@ mod tests {
             "pkcs11:token=a%3Bb;model=SoftHSM%20v2;id=%00%FF?module-path=/m.so&pin-source=/run/my%20pin";
         assert_eq!(uri.to_string(), text);
         assert_eq!(text.parse(), Ok(uri));
+    }
+
+    #[test]
+    fn what_tools_print_for_missing_and_padded_values_is_read() {
+        let uri: KeyUri = "pkcs11:model=;token=a%20%00%00;id=;object=k;object-type=private".parse().unwrap();
+        assert_eq!(uri.to_string(), "pkcs11:token=a;model=;object=k");
+        let id = |id| {
+            format!("pkcs11:id={id}").parse::<KeyUri>().unwrap().as_of_opensc().map(|uri| uri.to_string())
+        };
+        assert_eq!(
+            ["%0a1bff", "%0a%1b", "%0a", "%0a1"].map(id),
+            [Some("pkcs11:id=%0A%1B%FF".to_owned()), None, None, None]
+        );
+    }
+
+    #[test]
+    fn a_key_is_made_ahead_for_the_label_that_it_begins_with() {
+        for (key, place, expected) in [
+            ("token=t;object=m1", "token=t;object=m1", true),
+            ("token=t;object=m1-2;id=%02", "token=t;object=m1;id=%01", true),
+            ("token=t;object=Retired%20Key%2012", "token=t;object=Retired%20Key", true),
+            ("token=t;object=any;id=%01", "token=t;id=%01", true),
+            ("token=t;object=m10", "token=t;object=m1", false),
+            ("token=t;object=m1-5f3a09c2", "token=t;object=m1", false),
+            ("token=u;object=m1", "token=t;object=m1", false),
+            ("token=t;object=root", "token=t", false),
+        ] {
+            let [key, place] = [key, place].map(|text| format!("pkcs11:{text}").parse::<KeyUri>().unwrap());
+            assert_eq!(key.is_made_ahead_for(&place), expected, "{key} for {place}");
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod device;
 mod events;
 mod files;
 pub(crate) mod managers;
+mod vendors;
 
 use test_requirements::has_program;
 

@@ -261,7 +261,7 @@ impl NewCluster {
         let serial = fresh_serial().map_err(keys)?;
         let root = root_key.sign(|key| Issuer::cluster_root(&plan, None, serial, key)).map_err(keys)?;
 
-        let issuer_key = dir.new_issuer_key(options.key_type).map_err(keys)?;
+        let issuer_key = dir.new_issuer_key(options.key_type, vec![root.key_hash()]).map_err(keys)?;
         let tag = CaPlan::issuer_tag(&options.manager_id);
         let plan = CaPlan::issuer(cluster, &tag, Validity::starting(now, options.issuer_lifetime));
         // `complete` enables the feature `DistinctIssuers`, which this subject needs.

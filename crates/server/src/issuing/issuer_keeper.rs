@@ -13,14 +13,16 @@ use certus_ca::{
 use certus_pki::issue::IssueError;
 use certus_pki::{
     CaPlan, Certificate, Explain, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Sha256, SpiffeId, Subject,
-    UnixTime, Validity,
+    UnixTime, Validity, error_code,
 };
 use tokio::sync::{Mutex, MutexGuard};
 use tracing::warn;
 
 use crate::issuing::error::MaintenanceError;
 use crate::issuing::list_gate::{ListGate, Meanwhile};
+use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::{SigningRoot, signing_root};
+use crate::keys::tokens::keys_on_record;
 use crate::keys::{IssuingKey, KeysError, ManagerDir, fresh_serial};
 use crate::state::group::Managers;
 use crate::state::replicated_state::{ReplicatedState, StateError};
@@ -32,6 +34,8 @@ const HANDOVER_MARGIN: Lifetime = Lifetime::from_minutes(1);
 pub(super) const CLOCK_CHECK: Duration = Duration::from_secs(1);
 /// How often an issuer is tried again while a PKCS#11 token fails.
 const TOKEN_CHECK: Duration = Duration::from_secs(2);
+/// How often it is tried again while the token lacks a key, which can last for months.
+const KEY_CHECK: Duration = Duration::from_secs(15);
 /// The pause after a key could not be shared.
 const SHARE_AGAIN: Duration = Duration::from_secs(1);
 
@@ -46,6 +50,13 @@ pub(crate) struct IssuerKeeper {
 impl IssuerKeeper {
     pub(crate) fn new(purpose: IssuerPurpose, managers: Arc<Managers>, dir: ManagerDir) -> IssuerKeeper {
         IssuerKeeper { purpose, managers, dir, changing: Mutex::default() }
+    }
+
+    /// Returns a key that no CA of the cluster has had.
+    pub(super) fn new_key(&self, key_type: KeyType) -> Result<SigningKey, MaintenanceError> {
+        let state = &self.managers.state;
+        let used = state.read(|view| keys_on_record(view, state.now())).map_err(MaintenanceError::State)?;
+        self.dir.new_issuer_key(key_type, used).map_err(MaintenanceError::Keys)
     }
 
     /// Calls `check` until the manager stops: after the pause that it returns, or as soon as the cluster's
@@ -64,13 +75,15 @@ impl IssuerKeeper {
             let before = observe();
             let checked = check().await;
             let failure = checked.as_ref().err().map(Explain::explain);
+            let waits_for_person = failure.as_ref().is_some_and(|why| why.code == error_code::HARDWARE_KEY);
             let waits_for_token = self.dir.tokens.note_attempt(self.purpose, failure);
             let pause = match checked {
                 Ok(pause) => {
                     failures = 0;
                     pause
                 }
-                // Readiness and the status report these two, and they can end at any moment.
+                // Readiness and the status report these, and they can end at any moment.
+                Err(_) if waits_for_person => KEY_CHECK,
                 Err(_) if waits_for_token => TOKEN_CHECK,
                 Err(MaintenanceError::State(StateError::Clock(_))) => CLOCK_CHECK,
                 Err(error) => {

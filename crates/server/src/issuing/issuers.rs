@@ -285,7 +285,7 @@ impl Issuers {
         }
         let key_type = cluster.key_type().unwrap_or_else(|| self.issuance.key().key.public_key().key_type());
         let signer = RootSigner::open(&self.dir, cluster, root).map_err(MaintenanceError::Keys)?;
-        let key = self.dir.new_issuer_key(key_type).map_err(MaintenanceError::Keys)?;
+        let key = self.keeper.new_key(key_type)?;
         let not_after = validity_under(root, from, lifetime).not_after;
         let validity = Validity { not_after, ..Validity::starting(now, lifetime) };
         let plan = IssuerPlan::for_nodes(&self.managers.own, validity);

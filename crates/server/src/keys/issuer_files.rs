@@ -267,8 +267,13 @@ impl ManagerDir {
         // One trial only: a token that hangs takes seconds for each.
         let in_place = keys.iter().filter(|key| self.is_in_place(key)).find_map(SigningKey::in_own_token);
         let is_away = in_place.is_some_and(|key| key.check().is_err());
-        let left = keys.iter().filter(|key| is_away || !self.is_in_place(key));
+        let left = keys.iter().filter(|key| is_away || !self.is_destroyed(key));
         left.filter_map(|key| Some(key.location()?.to_string())).collect()
+    }
+
+    /// Returns true if a key is destroyed at its end. One that was made ahead is not this manager's to destroy.
+    fn is_destroyed(&self, key: &SigningKey) -> bool {
+        self.is_in_place(key) && key.location().is_none_or(|uri| uri.is_numbered())
     }
 
     /// Deletes the keys that `is_obsolete` selects, also in the configured token.
@@ -280,7 +285,7 @@ impl ManagerDir {
     ) -> Result<(), KeysError> {
         let files = IssuerFiles::of(purpose);
         for key_hash in self.key_hashes(files.key_suffix)?.into_iter().filter(is_obsolete) {
-            let key = self.issuer_key(purpose, cluster, &key_hash).ok().filter(|key| self.is_in_place(key));
+            let key = self.issuer_key(purpose, cluster, &key_hash).ok().filter(|key| self.is_destroyed(key));
             if let Some(Err(why)) = key.as_ref().and_then(SigningKey::in_own_token).map(TokenKey::destroy) {
                 tracing::warn!(%why, "the key of a previous intermediate CA stays in its PKCS#11 token: delete it with the vendor's tool");
             }

@@ -8,12 +8,13 @@ use std::sync::OnceLock;
 use certus_ca::IssuerPurpose;
 use certus_ca::store::{StoreError, View};
 use certus_hsm::{CaKey, KeyPlace, KeyUri, TokenKey};
-use certus_pki::{ClusterName, Diagnostic, Explain, KeyType, PublicKey, Sha256};
+use certus_pki::{ClusterName, Diagnostic, Explain, KeyType, PublicKey, Sha256, UnixTime};
 use certus_raft::storage::blocking;
 use certus_wire::v1;
 use certus_wire::v1::root_key_request::Action;
 use parking_lot::{Mutex, RwLock};
 
+use super::issuer_files::IssuerFiles;
 use super::sealing::{Purpose, SealingKey};
 use super::signing_key::{AskOthers, SigningKey, is_of_token};
 use super::signing_root::SigningRoot;
@@ -47,10 +48,24 @@ impl Tokens {
     }
 }
 
-/// Generates an issuer's key. Each gets its own label, so that managers can share a token.
-pub(crate) fn new_issuer_key(token: Option<&KeyUri>, key_type: KeyType) -> Result<SigningKey, KeysError> {
-    let place = token.cloned().map(KeyPlace::Beside).unwrap_or_default();
-    blocking(|| CaKey::create(&place, key_type)).map(SigningKey::from).map_err(KeysError::Explained)
+/// Returns a key for an issuer. In a token, each has its own label, so that managers can share it. One that was made
+/// ahead is not among the `used` keys.
+pub(crate) fn new_issuer_key(
+    token: Option<&KeyUri>,
+    key_type: KeyType,
+    used: Vec<Sha256>,
+) -> Result<SigningKey, KeysError> {
+    let key = blocking(|| match token {
+        Some(token) => CaKey::create_or_take(token, key_type, used),
+        None => CaKey::create(&KeyPlace::File, key_type),
+    });
+    key.map(SigningKey::from).map_err(KeysError::Explained)
+}
+
+/// Returns the keys of all roots and issuers that the cluster has ever had.
+pub(crate) fn keys_on_record(view: &dyn View, now: UnixTime) -> Result<Vec<Sha256>, StoreError> {
+    let issuers = certus_ca::all_issuers(view, now)?.into_iter().map(|issuer| issuer.key_hash);
+    Ok(issuers.chain(certus_ca::roots(view)?.into_iter().map(|root| root.key_hash)).collect())
 }
 
 impl ManagerDir {
@@ -71,9 +86,19 @@ impl ManagerDir {
         self.tokens.for_issuers.read().clone()
     }
 
-    /// Generates an issuer's key in the configured place.
-    pub(crate) fn new_issuer_key(&self, key_type: KeyType) -> Result<SigningKey, KeysError> {
-        new_issuer_key(self.issuer_token().as_ref(), key_type)
+    /// Returns a key for an issuer in the configured place. It is none of `used`, and none that this directory names.
+    pub(crate) fn new_issuer_key(
+        &self,
+        key_type: KeyType,
+        mut used: Vec<Sha256>,
+    ) -> Result<SigningKey, KeysError> {
+        let token = self.issuer_token();
+        let of_issuers = [IssuerPurpose::Nodes, IssuerPurpose::Services]
+            .map(|purpose| IssuerFiles::of(purpose).key_suffix);
+        for suffix in of_issuers.into_iter().chain([ROOT_TOKEN]).filter(|_| token.is_some()) {
+            used.extend(self.key_hashes(suffix)?);
+        }
+        new_issuer_key(token.as_ref(), key_type, used)
     }
 
     /// Returns true if an issuer's key is in the configured place.

@@ -1,10 +1,10 @@
 //! Watches where a manager's keys are: checks that its PKCS#11 tokens sign, and gives up the issuers in a former place.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use certus_ca::{IssuerPurpose, IssuerState, IssuerView, LifeCycleCommand};
 use certus_client::view::effects::revoke_intermediates;
-use certus_hsm::TokenKey;
+use certus_hsm::{KeyUri, TokenKey};
 use certus_pki::{Diagnostic, Explain, error_code};
 use certus_wire::status::explanation_to_wire;
 use certus_wire::v1;
@@ -16,6 +16,8 @@ use crate::keys::signing_key::SigningKey;
 
 /// Each check is a signature, for which clouds charge.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
+/// Between these signatures the root's key is only looked for, so that its real uses stand out in the device's audit log.
+const ROOT_SIGNS_EVERY: Duration = Duration::from_hours(24);
 /// The pause while a token fails, or while keys move.
 const CHECK_AGAIN: Duration = Duration::from_secs(1);
 /// With a slower token, a few requests at once use up the time that each may wait.
@@ -26,15 +28,17 @@ pub(crate) async fn keep(context: &ManagerContext) {
     // The place changes only at a start.
     let mut has_moved = false;
     let mut has_logged_speed = false;
+    let mut root_has_signed = None;
     loop {
-        let checked = check(context);
+        let checked = check(context, &mut root_has_signed);
         let turned_away = context.issuance.key().key.in_own_token().map_or(0, TokenKey::take_turned_away)
             + context
                 .services
                 .key()
                 .and_then(|own| Some(own.key.in_own_token()?.take_turned_away()))
                 .unwrap_or(0);
-        let is_working = checked.is_ok();
+        // Only a person can supply a key that is missing.
+        let is_working = !checked.as_ref().is_err_and(|why| why.code != error_code::HARDWARE_KEY);
         let fault = match checked {
             Ok(Some(took)) => {
                 if !std::mem::replace(&mut has_logged_speed, true) {
@@ -117,7 +121,10 @@ pub(crate) fn report(context: &ManagerContext) -> v1::ManagerKeys {
 }
 
 /// Tries the keys in tokens. Returns the time for a signature of the issuer for nodes, if that is one of them.
-fn check(context: &ManagerContext) -> Result<Option<Duration>, Diagnostic> {
+fn check(
+    context: &ManagerContext,
+    root_has_signed: &mut Option<(KeyUri, Instant)>,
+) -> Result<Option<Duration>, Diagnostic> {
     let for_nodes = context.issuance.key();
     let of_issuer = |issuing: &IssuingKey| {
         issuing.key.in_own_token().map(TokenKey::time_signature).transpose().map_err(|why| match why.code {
@@ -129,8 +136,16 @@ fn check(context: &ManagerContext) -> Result<Option<Duration>, Diagnostic> {
     *context.trials.token_fault.lock() = can_issue.clone().err();
     // `/ready` must not reuse a result from before this check.
     *context.trials.last.lock() = None;
-    if let Some((_, why)) = context.dir.tokens.issuer_failures.lock().first() {
-        return Err(why.clone());
+    if let Some((purpose, why)) = context.dir.tokens.issuer_failures.lock().first() {
+        let cluster = context
+            .issuers
+            .signing_root()
+            .ok()
+            .filter(|_| *purpose == IssuerPurpose::Nodes && can_issue.is_ok());
+        let due = cluster.map(|(cluster, _)| cluster.issuer_due(for_nodes.issuer.certificate().not_after));
+        let due =
+            due.map(|due| format!("; the next intermediate CA is due {}", due.date())).unwrap_or_default();
+        return Err(Diagnostic { message: format!("{}{due}", why.message), ..why.clone() });
     }
     if !context.dir.is_in_place(&for_nodes.key)
         && context.issuers.signing_root().is_ok_and(|(_, root)| root.defers_issuers())
@@ -140,13 +155,21 @@ fn check(context: &ManagerContext) -> Result<Option<Duration>, Diagnostic> {
     }
     let took = can_issue?;
     context.services.key().map(|for_services| of_issuer(&for_services)).transpose()?;
-    root_token(context).map_or(Ok(()), |key| key.check()).map_err(|why| {
+    root_token(context).map_or(Ok(()), |key| check_root(&key, root_has_signed)).map_err(|why| {
         let first = why.hint.clone().unwrap_or_default();
         let moved =
             "If the root's module or PIN has moved: certus cluster root bring-online URI --data-dir DIR";
         why.hint(format!("{first}. {moved}"))
     })?;
     Ok(took)
+}
+
+/// Checks a root's key: by a signature at first and after each failure, and otherwise by its presence.
+fn check_root(key: &TokenKey, has_signed: &mut Option<(KeyUri, Instant)>) -> Result<(), Diagnostic> {
+    let last = has_signed.take().filter(|(uri, at)| uri == key.uri() && at.elapsed() < ROOT_SIGNS_EVERY);
+    if last.is_some() { key.check_presence() } else { key.check() }?;
+    *has_signed = last.or_else(|| Some((key.uri().clone(), Instant::now())));
+    Ok(())
 }
 
 fn root_token(context: &ManagerContext) -> Option<TokenKey> {

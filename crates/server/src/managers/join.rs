@@ -190,8 +190,19 @@ impl Registering<'_> {
         let publisher = Publisher::new(snapshot, self.options.clock.clone());
         // The node's own key has the type of the manager that admitted it.
         let key_type = self.options.key_type.unwrap_or_else(|| self.stored.key.public_key().key_type());
-        let issuer_key =
-            new_issuer_key(self.options.issuer_key.uri(), key_type).map_err(JoinManagerError::Keys)?;
+        // The cluster refuses the key of another issuer.
+        let roots = self
+            .stored
+            .bundle
+            .roots()
+            .iter()
+            .filter_map(|root| certus_pki::Certificate::from_der(root.der()).ok());
+        let issuer_key = new_issuer_key(
+            self.options.issuer_key.uri(),
+            key_type,
+            roots.map(|root| root.key_hash()).collect(),
+        )
+        .map_err(JoinManagerError::Keys)?;
         let csr = issuer_key
             .with(|key| Csr::make(key, self.options.id.as_str()))
             .map_err(JoinManagerError::Keys)?;

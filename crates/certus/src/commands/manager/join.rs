@@ -55,11 +55,9 @@ pub(crate) async fn run(context: &Context, join: Join) -> Result<Exit, Diagnosti
     options.issuer_key = join.issuer_key.clone().unwrap_or_default();
     crate::files::secret::forbid_pin_prompt();
     if let Some(token) = options.issuer_key.uri() {
-        // A trial key shows a wrong URI before the join token is used up. It is destroyed at once.
-        certus_hsm::CaKey::create(
-            &certus_hsm::KeyPlace::Beside(token.clone()),
-            join.key_type.unwrap_or(certus_pki::KeyType::P256),
-        )?;
+        // A trial key shows a wrong URI before the join token is used up. A generated one is destroyed at once.
+        let key_type = join.key_type.unwrap_or(certus_pki::KeyType::P256);
+        certus_hsm::CaKey::create_or_take(token, key_type, Vec::new())?;
     }
     options.clock = system_clock();
     if let Some(advertise) = &join.advertise {

@@ -8,7 +8,7 @@ use crate::backup::BackupError;
 use crate::issuing::issuer_keeper::{IssuerPlan, RootSigner, validity_under};
 use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::active_root;
-use crate::keys::tokens::new_issuer_key;
+use crate::keys::tokens::{keys_on_record, new_issuer_key};
 use crate::keys::{IssuingKey, KeysError, ManagerDir};
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
@@ -84,7 +84,8 @@ async fn issuer(
     if let Some(token) = token.take_if(|_| is_dry_run) {
         KeyPlace::Beside(token).check().map_err(without_token)?;
     }
-    let key = new_issuer_key(token.as_ref(), cluster.key_type().unwrap_or(key_type))
+    let used = state.read(|view| keys_on_record(view, state.now())).map_err(state_error)?;
+    let key = new_issuer_key(token.as_ref(), cluster.key_type().unwrap_or(key_type), used)
         .map_err(|error| without_token(error.explain()))?;
     let issuer = signed_issuer(state, manager_dir, &cluster, &key, by)?;
     let der = issuer.certificate().der.clone();

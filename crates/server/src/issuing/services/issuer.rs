@@ -287,7 +287,7 @@ impl ServiceIssuance {
         let signer = RootSigner::open(&self.dir, cluster, root).map_err(MaintenanceError::Keys)?;
         let key = match current {
             Some(current) => current.key.clone(),
-            None => self.dir.new_issuer_key(self.key_type(cluster)).map_err(MaintenanceError::Keys)?,
+            None => self.keeper.new_key(self.key_type(cluster))?,
         };
         let lifetime = cluster.settings.issuer_lifetime.secs().saturating_mul(LIFETIMES);
         let validity = validity_under(root, now, Lifetime::from_secs(lifetime));
