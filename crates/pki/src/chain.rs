@@ -38,7 +38,7 @@ pub(crate) mod webpki_check;
 pub use error::{BrokenRule, ChainRejection};
 pub use lint::is_crl_url;
 pub use query::{CERTIFICATES_MAX, CHAIN_MAX, ChainQuery, INTERMEDIATES_PER_PATH_MAX, NAMES_MAX, Purpose};
-pub use signed_root::{SignedRoot, check_signed_root};
+pub use signed_root::{SignedRoot, check_signed_root, signed_root_flaws, suits_svids};
 
 pub(crate) use name_constraints::check_name_constraints;
 pub(crate) use parsed_certificate::ParsedCertificate;

@@ -32,6 +32,17 @@ pub struct X509BundlesResponse {
         ::prost::alloc::vec::Vec<u8>,
     >,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JwtBundlesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct JwtBundlesResponse {
+    /// A JWK set, by the SPIFFE ID of its trust domain. A worker's is empty.
+    #[prost(map = "string, bytes", tag = "1")]
+    pub bundles: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::vec::Vec<u8>,
+    >,
+}
 pub mod spiffe_workload_api_client {
     use crate::rpc;
     /// Every call needs the metadata `workload.spiffe.io: true`. Each response replaces the one before.
@@ -82,6 +93,20 @@ pub mod spiffe_workload_api_client {
                 )
                 .await
         }
+        pub async fn fetch_jwt_bundles(
+            &mut self,
+            request: impl tonic::IntoRequest<super::JwtBundlesRequest>,
+        ) -> Result<
+            tonic::Response<rpc::Incoming<super::JwtBundlesResponse>>,
+            tonic::Status,
+        > {
+            self.0
+                .server_streaming(
+                    "/SpiffeWorkloadAPI/FetchJWTBundles",
+                    request.into_request(),
+                )
+                .await
+        }
     }
 }
 pub mod spiffe_workload_api_server {
@@ -104,6 +129,13 @@ pub mod spiffe_workload_api_server {
             request: tonic::Request<super::X509BundlesRequest>,
         ) -> Result<
             tonic::Response<rpc::Outgoing<super::X509BundlesResponse>>,
+            tonic::Status,
+        >;
+        async fn fetch_jwt_bundles(
+            &self,
+            request: tonic::Request<super::JwtBundlesRequest>,
+        ) -> Result<
+            tonic::Response<rpc::Outgoing<super::JwtBundlesResponse>>,
             tonic::Status,
         >;
     }
@@ -152,6 +184,12 @@ pub mod spiffe_workload_api_server {
                     call.server_streaming(
                         service,
                         |service, request| service.fetch_x509_bundles(request),
+                    )
+                }
+                "/SpiffeWorkloadAPI/FetchJWTBundles" => {
+                    call.server_streaming(
+                        service,
+                        |service, request| service.fetch_jwt_bundles(request),
                     )
                 }
                 _ => call.unimplemented(),

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use certus_pki::chain::suits_svids;
 use certus_wire::rpc::Outgoing;
 use certus_wire::spiffe::spiffe_workload_api_server::SpiffeWorkloadApi;
 use certus_wire::spiffe::{
-    X509BundlesRequest, X509BundlesResponse, X509svid, X509svidRequest, X509svidResponse,
+    JwtBundlesRequest, JwtBundlesResponse, X509BundlesRequest, X509BundlesResponse, X509svid,
+    X509svidRequest, X509svidResponse,
 };
 use futures_util::stream;
 use tonic::{Code, Request, Response, Status};
@@ -36,14 +38,30 @@ impl SpiffeWorkloadApi for Source {
     ) -> Result<Response<Outgoing<X509BundlesResponse>>, Status> {
         answer(self, &request, bundles)
     }
+
+    /// No key signs JWT-SVIDs. Without this answer, go-spiffe's `NewBundleSource` would wait for ever.
+    async fn fetch_jwt_bundles(
+        &self,
+        request: Request<JwtBundlesRequest>,
+    ) -> Result<Response<Outgoing<JwtBundlesResponse>>, Status> {
+        answer(self, &request, |source| {
+            let none = |_| JwtBundlesResponse {
+                bundles: [(source.trust_domain.clone(), br#"{"keys":[]}"#.to_vec())].into(),
+            };
+            Ok(bundles(source)?.map(none))
+        })
+    }
 }
 
 fn svids(source: &Source) -> Result<Option<X509svidResponse>, Status> {
     let Some(certified) = source.svid()? else { return Ok(None) };
     let key = certified.key.to_pkcs8_der().map_err(|error| Status::internal(error.to_string()))?;
+    // The bundle has the cluster's own root, so a library needs none of an external CA's certificates.
+    let (leaf, cas) = certified.chain.split_at(certified.chain.len().min(1));
+    let chain = leaf.iter().chain(cas.iter().filter(|ca| suits_svids(ca)));
     let svid = X509svid {
         spiffe_id: source.spiffe_id.clone(),
-        x509_svid: certified.chain.concat(),
+        x509_svid: chain.flatten().copied().collect(),
         x509_svid_key: key.to_vec(),
         bundle: source.roots(<[u8]>::to_vec),
     };

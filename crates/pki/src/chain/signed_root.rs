@@ -82,6 +82,29 @@ pub fn check_signed_root(
     Ok(SignedRoot { room: room_below(&chain.path)?, not_after: chain.not_after, path: chain.path })
 }
 
+/// Returns what only Java or an older Go refuses in a `path` that [`check_signed_root`] has accepted, each with its remedy.
+pub fn signed_root_flaws(path: &[Vec<u8>]) -> Vec<(String, String)> {
+    let mut found = Vec::new();
+    for (place, ca) in
+        path.iter().enumerate().filter_map(|(place, der)| Some((place, ParsedCertificate::read(der).ok()?)))
+    {
+        let flaws = extensions::flaws(&ca, place + 1 == path.len()).into_iter();
+        found.extend(flaws.map(|flaw| {
+            (format!("{} has {}", ca.cert.subject, flaw.problem), format!("ask for {}", flaw.ask))
+        }));
+    }
+    found
+}
+
+/// Returns true if SPIFFE libraries accept an SVID with this CA in its chain. X509-SVID 4.3 demands `keyCertSign` of each,
+/// which a company's CA may lack.
+pub fn suits_svids(ca: &[u8]) -> bool {
+    ParsedCertificate::read(ca).is_ok_and(|ca| {
+        ca.key_usage.is_some_and(|usage| usage.key_cert_sign())
+            && !extensions::flaws(&ca, false).iter().any(|flaw| flaw.is_unreadable)
+    })
+}
+
 /// Checks that the cluster's issuers name `answer` as they name `root`.
 fn check_same_ca(root: &Certificate, answer: &Certificate) -> Result<(), Diagnostic> {
     if !answer.is_ca {

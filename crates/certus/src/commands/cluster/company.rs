@@ -183,7 +183,11 @@ pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Ex
     let status = managers.status().await?;
     let before =
         status.root_state.and_then(|root| root.company).map(|company| company.path).unwrap_or_default();
-    let mut losses = lost_roots(&checked.unreachable_roots, &before);
+    let lost = lost_roots(&checked.unreachable_roots, &before).into_iter();
+    let mut losses = Vec::from_iter(lost.map(|(what, remedy)| (what, remedy.to_owned())));
+    losses.extend(
+        checked.company.iter().flat_map(|company| certus_pki::chain::signed_root_flaws(&company.path)),
+    );
     let has_intermediate = checked.company.as_ref().is_some_and(|company| company.path.len() > 2);
     let for_gnutls = has_intermediate.then(|| FOR_GNUTLS.to_owned());
     if args.dry_run {
@@ -195,7 +199,7 @@ pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Ex
     let can_ask = context.terminal.can_ask();
     let is_new = before.len() <= 2 && (can_ask || !status.issuers_for_services.is_empty());
     if has_intermediate && (is_new || !losses.is_empty()) {
-        losses.push((FOR_GNUTLS.to_owned(), "give GnuTLS applications the external root first"));
+        losses.push((FOR_GNUTLS.to_owned(), "give GnuTLS applications the external root first".to_owned()));
     }
     if !losses.is_empty() && !args.yes {
         let (what, remedies): (Vec<_>, Vec<_>) = losses.into_iter().unzip();

@@ -81,22 +81,9 @@ fn an_answer_that_a_verifier_would_refuse_is_refused_with_what_to_ask_for() {
         ("1.2.3.4=critical,DER:0500", "", "critical extensions"),
         ("authorityKeyIdentifier=DER:3006800401020304", "", "signer's subject key identifier"),
         ("authorityKeyIdentifier=none", "", "signer's subject key identifier"),
-        ("certificatePolicies=2.25.329800735698586629295641978511506172918", "", "31 bits"),
-        (
-            "certificatePolicies=critical,@p\n[p]\npolicyIdentifier=1.2.3.4\nCPS=http://example.org",
-            "",
-            "not critical",
-        ),
-        ("inhibitAnyPolicy=critical,0", "", "inhibitAnyPolicy"),
+        ("policyMappings=critical,1.2.3:1.2.4", "", "no critical policyConstraints or policyMappings"),
         ("", "-sha1", "SHA-256"),
-        ("nameConstraints=critical,permitted;URI:prod", "", "URI host prod and none.invalid"),
-        (
-            "nameConstraints=permitted;URI:prod,permitted;URI:.invalid,permitted;URI:a_b",
-            "",
-            "Java cannot parse",
-        ),
         ("nameConstraints=permitted;DNS:*.example.org", "", "without `*`"),
-        ("crlDistributionPoints=critical,URI:http://example.org/crl", "", "points that are not critical"),
         ("2.5.29.31=DER:0500", "", "well-formed CRL distribution points"),
         ("certificatePolicies=1.2.3,1.2.3", "", "each certificate policy once"),
         ("policyMappings=2.5.29.32.0:1.2.3", "", "no policyMappings"),
@@ -122,6 +109,41 @@ fn an_answer_that_a_verifier_would_refuse_is_refused_with_what_to_ask_for() {
     assert!(company_accepts_service(&world, "a.example.org"));
     world.line("cluster root rotate --finish --force").ok();
     assert!(world.line("cluster root rotate").ok().stdout.contains("CN=prod root 3,O=Company"));
+}
+
+#[test]
+fn an_answer_that_only_java_or_an_older_go_refuses_needs_a_confirmation() {
+    if !["openssl", "gnutls-cli"].into_iter().all(has_program) {
+        return;
+    }
+    let world = World::new();
+    let (_manager, at) = (world.manager(), port());
+    let _worker = worker(&world, at);
+    let mut verifiers = verifiers(&world);
+    verifiers.retain(|one| ["openssl", "gnutls-cli"].contains(&one.name));
+    for (extension, ask) in [
+        ("certificatePolicies=2.25.329800735698586629295641978511506172918", "31 bits"),
+        (
+            "certificatePolicies=critical,@p\n[p]\npolicyIdentifier=1.2.3.4\nCPS=http://example.org",
+            "not critical",
+        ),
+        ("inhibitAnyPolicy=critical,0", "no inhibitAnyPolicy"),
+        ("crlDistributionPoints=critical,URI:http://example.org/crl", "points that are not critical"),
+        ("nameConstraints=critical,permitted;URI:prod", "none.invalid"),
+        (
+            "nameConstraints=permitted;URI:prod,permitted;URI:none.invalid,permitted;URI:a_b",
+            "Java cannot parse",
+        ),
+    ] {
+        answer(&world, &format!("{CA}\n{extension}"), "");
+        let said = world.line(COMPLETE);
+        assert!(said.code == 2 && said.stderr.contains(ask), "{extension}: {}", said.stderr);
+        world.line(&format!("{COMPLETE} --yes")).ok();
+        all_accept(&world, &verifiers, at, &["company.pem"]);
+    }
+    // Active Directory permits the empty directory name.
+    answer(&world, &format!("{CA}\n2.5.29.30=DER:3008A0063004A4023000"), "");
+    world.line(COMPLETE).ok();
 }
 
 #[test]

@@ -2,9 +2,11 @@
 
 use std::process::Command;
 
+use certus_wire::spiffe::JwtBundlesRequest;
+use certus_wire::spiffe::spiffe_workload_api_client::SpiffeWorkloadApiClient;
 use test_requirements::has_python_module;
 
-use super::fixture::{Site, leaf};
+use super::fixture::{Site, leaf, with_header};
 use crate::support::go;
 use crate::support::harness::until;
 
@@ -42,6 +44,40 @@ with spiffe.X509Source(timeout_in_seconds=60) as source:
         python.args(["-c", PROGRAM]);
         follows_a_renewal(&Site::new(), python);
     }
+}
+
+#[test]
+fn an_external_ca_without_a_key_usage_is_left_out_of_svids() {
+    use crate::company::{CA, COMPLETE, answer, sign};
+    if !has_python_module("spiffe") || !test_requirements::has_program("openssl") {
+        return;
+    }
+    let site = Site::new();
+    let (world, _manager) = (&site.world, site.world.manager());
+    site.run("workload allow db --on db-1").ok();
+    let _worker = site.worker("db-1", &site.section(&["db"]));
+    site.save("db");
+    answer(world, CA, "");
+    world.shell("openssl req -x509 -newkey rsa:2048 -nodes -keyout below.key -out below.pem -subj /CN=Below -days 2000 \\
+                     -CA company.pem -CAkey company.key").ok();
+    sign(world, CA, "-CA below.pem -CAkey below.key");
+    world.line(&format!("{COMPLETE} --root below.pem --yes")).ok();
+    let fetch = || {
+        let program = "import spiffe; print(len(spiffe.WorkloadApiClient().fetch_x509_svid().cert_chain))";
+        world
+            .shell(&format!(
+                "SPIFFE_ENDPOINT_SOCKET=unix://{} python3 -c '{program}'",
+                site.socket("db").display()
+            ))
+            .ok()
+            .stdout
+    };
+    site.until("the SVID has the answer", || fetch() == "3\n");
+
+    let mut client = SpiffeWorkloadApiClient::new(site.channel("db"));
+    let mut stream =
+        site.wait(client.fetch_jwt_bundles(with_header(JwtBundlesRequest {}))).unwrap().into_inner();
+    assert_eq!(site.wait(stream.message()).unwrap().unwrap().bundles["spiffe://prod"], br#"{"keys":[]}"#);
 }
 
 #[test]

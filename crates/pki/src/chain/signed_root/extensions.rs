@@ -1,4 +1,5 @@
-//! Refuses the extensions of a company's CAs that are valid, or ignored here, but that a common verifier refuses.
+//! Refuses the extensions of a company's CAs that are valid, or ignored here, but that Go, OpenSSL or GnuTLS refuses.
+//! Names those that only Java or an older Go refuses.
 
 use const_oid::ObjectIdentifier;
 use const_oid::db::rfc5280;
@@ -75,40 +76,87 @@ fn check_authority(ca: &ParsedCertificate, signer: &ParsedCertificate) -> Result
         .hint("ask for an authority key identifier that has only the signer's subject key identifier"))
 }
 
-/// Refuses the extensions for policies that Java or Go cannot process.
+/// Refuses the extensions for policies that Go or GnuTLS cannot process.
 fn check_policies(ca: &ParsedCertificate) -> Result<(), Diagnostic> {
-    // Each is an identifier, and perhaps qualifiers.
-    let policies = sequences(ca, rfc5280::ID_CE_CERTIFICATE_POLICIES)
-        .filter(|all| all.iter().all(|one| one.first().is_some_and(has_small_arcs)));
-    let limits = [
-        rfc5280::ID_CE_INHIBIT_ANY_POLICY,
-        rfc5280::ID_CE_POLICY_CONSTRAINTS,
-        rfc5280::ID_CE_POLICY_MAPPINGS,
-    ];
-    let (problem, ask) = match policies {
-        None => ("a policy that Go cannot parse", "policy identifiers whose numbers have at most 31 bits"),
+    let limits = [rfc5280::ID_CE_POLICY_CONSTRAINTS, rfc5280::ID_CE_POLICY_MAPPINGS];
+    let (problem, ask) = match policies(ca) {
+        None => ("a policy that Go cannot parse", "well-formed certificate policies"),
         Some(all)
             if all.iter().enumerate().any(|(at, one)| all[..at].iter().any(|other| other[0] == one[0])) =>
         {
             ("the same policy twice, which Go refuses", "each certificate policy once")
         }
-        Some(all)
-            if ca.has_critical(rfc5280::ID_CE_CERTIFICATE_POLICIES)
-                && all.iter().any(|one| one.len() > 1) =>
-        {
-            (
-                "critical policies with qualifiers, which Java refuses",
-                "certificate policies that are not critical",
-            )
-        }
         _ if limits.into_iter().any(|oid| ca.has_critical(oid)) => (
-            "a critical limit on policies, which older versions of Go refuse",
-            "no critical inhibitAnyPolicy, policyConstraints or policyMappings",
+            "a critical limit on policies, which GnuTLS refuses",
+            "no critical policyConstraints or policyMappings",
         ),
         _ if maps_any_policy(ca) => ("a mapping of anyPolicy, which Go and Java refuse", "no policyMappings"),
         _ => return Ok(()),
     };
     Err(refusal(format!("{} has {problem}", ca.cert.subject)).hint(format!("ask for {ask}")))
+}
+
+/// Returns the policies. Each is an identifier, and perhaps qualifiers.
+fn policies(ca: &ParsedCertificate) -> Option<Vec<Vec<AnyRef<'_>>>> {
+    sequences(ca, rfc5280::ID_CE_CERTIFICATE_POLICIES).filter(|all| all.iter().all(|one| !one.is_empty()))
+}
+
+/// A property of a company's CA with which only some applications fail.
+pub(super) struct Flaw {
+    /// What it is, and who fails.
+    pub(super) problem: &'static str,
+    /// The remedy, after "ask for".
+    pub(super) ask: &'static str,
+    /// True if they fail to parse the certificate, even if they do not need it.
+    pub(super) is_unreadable: bool,
+}
+
+/// Returns the flaws of a CA. The company's root is not sent, and verifiers apply only its name constraints.
+pub(super) fn flaws(ca: &ParsedCertificate, is_root: bool) -> Vec<Flaw> {
+    let (policies, hosts) = (policies(ca).unwrap_or_default(), uri_hosts(ca));
+    let is_critical = |oid| !is_root && ca.has_critical(oid);
+    let flaw =
+        |has_it: bool, problem, ask, is_unreadable| has_it.then_some(Flaw { problem, ask, is_unreadable });
+    let all = [
+        flaw(
+            !is_root && policies.iter().any(|one| !has_small_arcs(&one[0])),
+            "a policy that older versions of Go cannot parse",
+            "policy identifiers whose numbers have at most 31 bits",
+            true,
+        ),
+        flaw(
+            is_critical(rfc5280::ID_CE_CERTIFICATE_POLICIES) && policies.iter().any(|one| one.len() > 1),
+            "critical policies with qualifiers, which Java refuses",
+            "certificate policies that are not critical",
+            false,
+        ),
+        flaw(
+            is_critical(rfc5280::ID_CE_INHIBIT_ANY_POLICY),
+            "a critical inhibitAnyPolicy, which older versions of Go refuse",
+            "no inhibitAnyPolicy",
+            false,
+        ),
+        flaw(
+            is_critical(rfc5280::ID_CE_CRL_DISTRIBUTION_POINTS),
+            "critical CRL distribution points, which Java refuses",
+            "CRL distribution points that are not critical",
+            false,
+        ),
+        flaw(
+            hosts.iter().any(|host| host.contains('_')),
+            "a constraint with a URI host that Java cannot parse",
+            "no constraints on URIs",
+            true,
+        ),
+        // Java fails if the constraints of two CAs have no URI in common.
+        flaw(
+            !hosts.is_empty() && !hosts.iter().any(|host| host == NO_HOST),
+            "constraints on URIs with which Java refuses application certificates",
+            "no constraints on URIs, or also for the URI host none.invalid",
+            false,
+        ),
+    ];
+    all.into_iter().flatten().collect()
 }
 
 /// RFC 5280 4.2.1.5 forbids mappings from and to anyPolicy.
@@ -133,12 +181,17 @@ fn has_small_arcs(oid: &AnyRef<'_>) -> bool {
 fn check_kinds_of_constraints(ca: &ParsedCertificate) -> Result<(), Diagnostic> {
     use GeneralName::{DirectoryName, DnsName, IpAddress, Rfc822Name, UniformResourceIdentifier};
     let name = &ca.cert.subject;
-    let mut permitted = ca.constraints.iter().flat_map(|all| all.permitted_subtrees.iter().flatten());
+    let permitted = ca.constraints.iter().flat_map(|all| all.permitted_subtrees.iter().flatten());
     let mut excluded = ca.constraints.iter().flat_map(|all| all.excluded_subtrees.iter().flatten());
     let are_known = ca.subtrees().all(|subtree| {
         matches!(subtree.base, DnsName(_) | IpAddress(_) | Rfc822Name(_) | UniformResourceIdentifier(_))
     });
-    let problem = if permitted.any(|subtree| matches!(subtree.base, DirectoryName(_))) {
+    let subjects = Vec::from_iter(
+        permitted
+            .filter_map(|subtree| if let DirectoryName(name) = &subtree.base { Some(name) } else { None }),
+    );
+    // The empty name permits every subject.
+    let problem = if !subjects.is_empty() && !subjects.iter().any(|name| name.is_empty()) {
         "limit subjects, and those of nodes have only a common name"
     } else if excluded.any(|subtree| matches!(subtree.base, UniformResourceIdentifier(_))) {
         "exclude URIs, and GnuTLS then refuses every certificate that has one"
@@ -155,41 +208,30 @@ fn check_kinds_of_constraints(ca: &ParsedCertificate) -> Result<(), Diagnostic> 
         .hint("ask for constraints on DNS names and IP ranges only"))
 }
 
-/// Checks that constraints on URIs permit the hosts of identities, and that of the issuers for services. Java fails if the
-/// constraints of two CAs have no URI in common.
-fn check_uri_constraints(root: &Certificate, ca: &ParsedCertificate) -> Result<(), Diagnostic> {
+/// Returns the hosts that the constraints on URIs permit.
+fn uri_hosts(ca: &ParsedCertificate) -> Vec<String> {
     let permitted = ca.constraints.iter().flat_map(|all| all.permitted_subtrees.iter().flatten());
-    let hosts = Vec::from_iter(permitted.filter_map(|subtree| match &subtree.base {
+    Vec::from_iter(permitted.filter_map(|subtree| match &subtree.base {
         GeneralName::UniformResourceIdentifier(host) => Some(host.as_str().to_ascii_lowercase()),
         _ => None,
-    }));
-    let permits =
-        |host: &str| hosts.iter().any(|one| one == host || one.starts_with('.') && host.ends_with(one));
+    }))
+}
+
+/// Checks that constraints on URIs permit the host of identities.
+fn check_uri_constraints(root: &Certificate, ca: &ParsedCertificate) -> Result<(), Diagnostic> {
+    let hosts = uri_hosts(ca);
     let own = root.uris.first().map_or("", |uri| uri.trim_start_matches("spiffe://"));
-    let problem = if hosts.iter().any(|host| host.contains('_')) {
-        let message =
-            format!("the name constraints of {} have a URI host that Java cannot parse", ca.cert.subject);
-        return Err(refusal(message).hint("ask for no constraints on URIs"));
-    } else if hosts.is_empty() || permits(own) && hosts.iter().any(|host| host == NO_HOST) {
+    if hosts.is_empty() || hosts.iter().any(|one| one == own || one.starts_with('.') && own.ends_with(one)) {
         return Ok(());
-    } else if permits(own) {
-        "make Java refuse application certificates"
-    } else {
-        "exclude the identities of the cluster"
-    };
-    Err(refusal(format!("the name constraints of {} {problem}", ca.cert.subject))
+    }
+    Err(refusal(format!("the name constraints of {} exclude the identities of the cluster", ca.cert.subject))
         .hint(format!("ask for no constraints on URIs, or for both the URI host {own} and {NO_HOST}")))
 }
 
 /// Refuses the remaining extensions with which a chain fails.
 fn check_others(root: &Certificate, ca: &ParsedCertificate) -> Result<(), Diagnostic> {
     let uris = &ca.cert.uris;
-    let (problem, ask) = if ca.has_critical(rfc5280::ID_CE_CRL_DISTRIBUTION_POINTS) {
-        (
-            "critical CRL distribution points, which Java refuses",
-            "CRL distribution points that are not critical",
-        )
-    } else if ca.extension::<CrlDistributionPoints>().is_err()
+    let (problem, ask) = if ca.extension::<CrlDistributionPoints>().is_err()
         || ca.extension::<AuthorityInfoAccessSyntax>().is_err()
     {
         (
