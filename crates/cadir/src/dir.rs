@@ -1,5 +1,7 @@
 //! An open CA directory: its lock, its ledger and its files.
 
+mod outside;
+
 use std::fs::TryLockError;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -26,6 +28,8 @@ const LOCK_WAIT: Duration = Duration::from_secs(60);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A dangling link fails like a directory that was just removed, but every time.
 const CREATE_ATTEMPTS: u32 = 10;
+/// How many of the directory's former places are searched for the files outside it.
+const MOVES_MAX: usize = 4;
 
 /// An open CA directory. Other processes cannot change it until it is dropped.
 #[derive(Debug)]
@@ -203,7 +207,29 @@ impl CaDir {
         let mut text = String::with_capacity(usize::try_from(length).unwrap_or(0));
         file.read_to_string(&mut text).map_err(wrong)?;
         let records = ledger::records(&text);
-        records.map(|(line, record)| record.map_err(|bad| bad_line(bad, &path, line))).collect()
+        let records = records.map(|(line, record)| record.map_err(|bad| bad_line(bad, &path, line)));
+        let mut records = records.collect::<Result<Vec<_>, _>>()?;
+        let mut left = Vec::from_iter(records.iter().rev().filter_map(|record| match record {
+            Record::Leaf(issued) | Record::Authority(issued) => Some(outside::parts(&issued.file)?.0),
+            _ => None,
+        }));
+        left.dedup();
+        let left =
+            Vec::from_iter(left.into_iter().filter(|dir| !dir.exists()).take(MOVES_MAX).map(Path::to_owned));
+        self.convert_files(&mut records, |dir, file| outside::resolved(dir, &left, file, Path::exists));
+        Ok(records)
+    }
+
+    /// Converts each absolute path in `records`. `convert` also gets this directory, without links.
+    fn convert_files(&self, records: &mut [Record], convert: impl Fn(&Path, &str) -> String) {
+        let dir = self.path.canonicalize().unwrap_or_else(|_| self.path.clone());
+        for record in records {
+            if let Record::Leaf(issued) | Record::Authority(issued) = record
+                && issued.file.starts_with('/')
+            {
+                issued.file = convert(&dir, &issued.file);
+            }
+        }
     }
 
     /// Commits a transaction. The first one also writes the ledger's first line, and the record of a root that
@@ -215,15 +241,16 @@ impl CaDir {
         if let Some(root) = self.unrecorded_root()? {
             transaction.record_first(root);
         }
+        self.convert_files(transaction.records_mut(), outside::recorded);
         let Some(ledger) = &mut self.ledger else {
             return Err(CaDirError::io("write", &self.path.join(LEDGER), io::ErrorKind::NotFound.into()));
         };
         if !self.begun {
             transaction.record_first(Record::Begun { at, layout: self.layout });
         }
-        transaction.commit(&self.path, ledger, &self.disk)?;
-        self.begun = true;
-        Ok(())
+        let committed = transaction.commit(&self.path, ledger, &self.disk);
+        self.begun |= matches!(committed, Ok(()) | Err(CaDirError::NotReplaced { .. }));
+        committed
     }
 
     /// Returns the record for a root of another tool, if the ledger has none.
@@ -340,7 +367,7 @@ fn first_line(file: &mut File, dir: &Path) -> Result<Option<Layout>, CaDirError>
         return Ok(None);
     }
     let text = String::from_utf8_lossy(&start);
-    let line = text.split('\n').next().unwrap_or_default();
+    let line = text.lines().next().unwrap_or_default();
     match Record::parse(line) {
         Ok(Record::Begun { layout, .. }) => Ok(Some(layout)),
         Ok(_) => Err(CaDirError::Damaged { path, line: 1, why: "it is not the first line of a ledger" }),

@@ -2,16 +2,22 @@
 //!
 //! All changes go through this module, so that tests can stop at any step, even in the middle of a write.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 
-use certus_os::files::former::FormerFile;
+use certus_os::files::former::{FormerFile, set_mode};
 pub(crate) use certus_os::files::replace::{PUBLIC_MODE, SECRET_MODE};
 use certus_os::files::replace::{remove_if_exists, sync_dir};
 
 const DIR_MODE: u32 = 0o700;
+
+/// Returns the temporary path of a new file.
+pub(crate) fn temporary_path(path: &Path) -> PathBuf {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    path.with_file_name(format!(".{name}.new"))
+}
 
 /// The disk. Tests use one that fails after a number of steps.
 #[derive(Debug, Default)]
@@ -49,7 +55,7 @@ impl Disk {
         // The umask must not change the mode.
         match old {
             Some(old) => drop(old.hand_over(&file, mode)?),
-            None => file.set_permissions(Permissions::from_mode(mode))?,
+            None => set_mode(&file, mode)?,
         }
         file.sync_all()
     }

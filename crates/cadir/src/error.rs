@@ -3,8 +3,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use certus_pki::diagnostic::in_shell;
 use certus_pki::file_mode::TooOpen;
 use certus_pki::{Diagnostic, Explain, error_code};
+
+use crate::disk::temporary_path;
 
 /// An operation on a CA directory that failed.
 #[derive(Debug, thiserror::Error)]
@@ -29,6 +32,18 @@ pub enum CaDirError {
         mode: u32,
         /// The most permissive mode that is accepted.
         expected: u32,
+    },
+    /// A change is on record, but these files keep their previous content, each for its reason.
+    #[error("cannot replace {}", Vec::from_iter(files.iter().map(|(path, why)| format!("{}: {why}", path.display()))).join("; "))]
+    NotReplaced {
+        /// The files.
+        files: Vec<(PathBuf, String)>,
+    },
+    /// A CA's key would be open to other users.
+    #[error("other users could read {}: its file system ignores modes", path.display())]
+    NoModes {
+        /// The file.
+        path: PathBuf,
     },
     /// There is no CA.
     #[error("there is no certificate authority in {}", path.display())]
@@ -170,6 +185,14 @@ impl Explain for CaDirError {
                 let way = diagnostic.hint.clone().unwrap_or_default();
                 diagnostic.hint(format!("{way}; on a disk without modes (FAT, exFAT): {WITHOUT_MODES}"))
             }
+            CaDirError::NotReplaced { files } => {
+                let shown = |path: &Path| in_shell(&path.to_string_lossy()).to_string();
+                let copy = |(path, _): &(PathBuf, String)| format!("cp {} {}", shown(&temporary_path(path)), shown(path));
+                let copies = Vec::from_iter(files.iter().map(copy)).join("; ");
+                diagnostic(error_code::FILE).hint(format!("the change is on record; finish it with: {copies}"))
+            }
+            CaDirError::NoModes { .. } => diagnostic(error_code::FILE_MODE)
+                .hint("encrypt the key with --passphrase-file FILE, or use a directory on another file system"),
             CaDirError::NoCa { .. } => {
                 diagnostic(error_code::NO_CA_HERE).compared("ca.crt or ca-cert.pem", "neither").hint(
                     "--ca FILE selects the CA by its certificate, with any file name; certus ca init \

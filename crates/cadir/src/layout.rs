@@ -133,10 +133,14 @@ impl Layout {
 
     /// Returns true for the ledger, and for the certificate and the key of a CA, in a directory with a ledger.
     pub fn is_file_of_ca(path: &Path) -> bool {
+        Layout::has_name_of_ca(path) && path.exists() && path.with_file_name(LEDGER).exists()
+    }
+
+    /// Returns true if the file is named like the ledger, or like the certificate or the key of a CA.
+    pub(crate) fn has_name_of_ca(path: &Path) -> bool {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let key_stem = name.strip_suffix(".key").or_else(|| name.strip_suffix("-key.pem"));
-        let is_named = name == LEDGER || Layout::names_ca(&name) || key_stem.is_some_and(is_reserved);
-        is_named && path.exists() && path.with_file_name(LEDGER).exists()
+        name == LEDGER || Layout::names_ca(&name) || key_stem.is_some_and(is_reserved)
     }
 
     /// Returns the files of a leaf.

@@ -287,8 +287,9 @@ pub enum BadLine {
 
 /// Parses all records of a ledger. A last line without a line end was not completed, and is ignored.
 pub(crate) fn records(text: &str) -> impl Iterator<Item = (usize, Result<Record, BadLine>)> {
-    let whole = text.rfind('\n').map_or("", |end| &text[..end]);
-    let lines = whole.split('\n').enumerate().filter(|(_, line)| !line.is_empty());
+    let whole = text.rfind('\n').map_or("", |end| &text[..=end]);
+    // Git may check the file out with CRLF.
+    let lines = whole.lines().enumerate().filter(|(_, line)| !line.is_empty());
     lines.map(|(index, line)| (index + 1, Record::parse(line)))
 }
 

@@ -157,7 +157,7 @@ impl CaDir {
             leaf: NewLeaf {
                 role: old.role,
                 subject: current
-                    .and_then(|current| Subject::from_der(&current.subject_der).ok())
+                    .and_then(|current| Subject::from_der(&current.subject_der).ok()?.well_formed().ok())
                     .unwrap_or(named),
                 names,
                 lifetime: new.lifetime.unwrap_or_else(|| self.lifetime_of(inventory, old)),

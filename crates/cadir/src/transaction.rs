@@ -2,7 +2,7 @@
 //!
 //! First a draft lists all changes, then each file is written beside its final path, then renaming the draft
 //! commits the transaction. The next process that opens the directory completes a committed transaction, and
-//! undoes any other.
+//! undoes any other. A file that cannot be written or removed holds up neither, unless it is a CA's own.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,10 +14,11 @@ use certus_os::files::replace::secret_mode_after;
 use certus_pki::Sha256;
 use zeroize::Zeroizing;
 
-use crate::disk::{Disk, PUBLIC_MODE, SECRET_MODE};
+use crate::disk::{Disk, PUBLIC_MODE, SECRET_MODE, temporary_path};
 use crate::error::CaDirError;
-use crate::layout::PENDING;
+use crate::layout::{Layout, PENDING};
 use crate::ledger::{Record, escaped, unescaped};
+use crate::read::{is_encrypted, is_open_to_others};
 
 /// The files and ledger records of a transaction.
 #[derive(Default)]
@@ -75,6 +76,11 @@ impl Transaction {
         self.records.insert(0, record);
     }
 
+    /// Returns the records.
+    pub(crate) fn records_mut(&mut self) -> &mut [Record] {
+        &mut self.records
+    }
+
     /// Returns true if the transaction writes this file.
     pub(crate) fn writes(&self, path: &Path) -> bool {
         self.files.iter().any(|new| new.path == path)
@@ -91,7 +97,7 @@ impl Transaction {
     }
 
     /// Commits the transaction: either all changes are made, or none. The caller holds the lock of the
-    /// ledger.
+    /// ledger. After [`CaDirError::NotReplaced`], all are made but those that it names.
     pub(crate) fn commit(&self, dir: &Path, ledger: &mut File, disk: &Disk) -> Result<(), CaDirError> {
         for new in &self.files {
             // A directory or a special file: /dev/null, a socket.
@@ -107,11 +113,13 @@ impl Transaction {
             gone: self.gone.clone(),
             lines: self.records.iter().map(Record::line).collect(),
         };
-        let decided = self.prepare(dir, &plan, disk).and_then(|()| plan.complete(dir, ledger, disk));
-        if decided.is_err() {
-            plan.undo(dir, ledger, disk);
+        self.prepare(dir, &plan, disk).inspect_err(|_| plan.undo(dir, ledger, disk))?;
+        match plan.complete(dir, ledger, disk, |_| true) {
+            Err(_) if plan.has_replaced_a_file() => {
+                plan.complete(dir, ledger, disk, |path| is_of_ca(dir, path))
+            }
+            done => done.inspect_err(|_| plan.undo(dir, ledger, disk)),
         }
-        decided
     }
 
     /// Performs all steps before the commit.
@@ -134,6 +142,11 @@ impl Transaction {
                 disk.write_new(&temporary_path(&new.path), &new.content, mode, old.as_ref())
             };
             write().map_err(|error| CaDirError::io("write", &new.path, error))?;
+            // No later command would read such a key.
+            if !new.keeps_mode && !is_encrypted(&new.content) && is_open_to_others(&temporary_path(&new.path))
+            {
+                return Err(CaDirError::NoModes { path: new.path.clone() });
+            }
         }
         for dir in plan.dirs() {
             disk.sync_dir(dir).map_err(|error| CaDirError::io("write to", dir, error))?;
@@ -159,7 +172,13 @@ pub(crate) fn recover(dir: &Path, ledger: &mut File, disk: &Disk) -> Result<(), 
     match fs::read_to_string(&pending) {
         Ok(text) => {
             let damaged = CaDirError::Damaged { path: pending.clone(), line: 1, why: "it is incomplete" };
-            return Plan::read(&text, dir).ok_or(damaged)?.complete(dir, ledger, disk);
+            return match Plan::read(&text, dir)
+                .ok_or(damaged)?
+                .complete(dir, ledger, disk, |path| is_of_ca(dir, path))
+            {
+                Err(CaDirError::NotReplaced { .. }) => Ok(()),
+                done => done,
+            };
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(cannot_read(error)),
@@ -167,13 +186,23 @@ pub(crate) fn recover(dir: &Path, ledger: &mut File, disk: &Disk) -> Result<(), 
     let draft = draft_path(dir);
     // An incomplete draft was the first file to be written, so that there is nothing else to undo.
     let plan = fs::read_to_string(&draft).ok().and_then(|text| Plan::read(&text, dir));
-    let remove = || {
-        for path in plan.iter().flat_map(|plan| &plan.put) {
-            disk.remove(&temporary_path(path))?;
-        }
-        if draft.symlink_metadata().is_ok() { disk.remove(&draft) } else { Ok(()) }
-    };
-    remove().map_err(|error| CaDirError::io("clean up", dir, error))
+    for path in plan.iter().flat_map(|plan| &plan.put) {
+        // This fails as the write did, and then there is no such file.
+        let _ = disk.remove(&temporary_path(path));
+    }
+    let removed = if draft.symlink_metadata().is_ok() { disk.remove(&draft) } else { Ok(()) };
+    removed.map_err(|error| CaDirError::io("remove", &draft, error))
+}
+
+/// Returns true for the directory, and for the certificates and keys of its CAs, which must fit together.
+fn is_of_ca(dir: &Path, path: &Path) -> bool {
+    path == dir || parent(path) == dir && Layout::has_name_of_ca(path)
+}
+
+/// Returns true if a failed transaction has changed nothing, and has failed at another file than its own plan.
+pub(crate) fn has_failed_at_output(dir: &Path, error: &CaDirError) -> bool {
+    let is_own = |path: &Path| [dir, &draft_path(dir), &dir.join(PENDING)].contains(&path);
+    matches!(error, CaDirError::Io { path, .. } if !is_own(path)) && !is_pending(dir)
 }
 
 /// Returns true if a committed transaction is not completed.
@@ -182,8 +211,15 @@ pub(crate) fn is_pending(dir: &Path) -> bool {
 }
 
 impl Plan {
-    /// Performs the steps of a committed transaction. Repeating them does no harm.
-    fn complete(&self, dir: &Path, ledger: &mut File, disk: &Disk) -> Result<(), CaDirError> {
+    /// Performs the steps of a committed transaction. Repeating them does no harm. A failure stops it only at a path that
+    /// `is_needed`.
+    fn complete(
+        &self,
+        dir: &Path,
+        ledger: &mut File,
+        disk: &Disk,
+        is_needed: impl Fn(&Path) -> bool,
+    ) -> Result<(), CaDirError> {
         let add = |ledger: &mut File| {
             if self.lines.is_empty() {
                 return Ok(());
@@ -194,43 +230,46 @@ impl Plan {
             disk.append(ledger, self.lines.as_bytes())
         };
         add(ledger).map_err(|error| CaDirError::io("write the ledger in", dir, error))?;
+        let mut files = Vec::new();
         for path in &self.put {
             match disk.rename(&temporary_path(path), path) {
                 // This step was completed before.
                 Err(error) if error.kind() == io::ErrorKind::NotFound && path.exists() => {}
+                Err(error) if !is_needed(path) => files.push((path.clone(), error.to_string())),
                 done => done.map_err(|error| CaDirError::io("write", path, error))?,
             }
         }
-        for path in &self.gone {
-            disk.remove(path).map_err(|error| CaDirError::io("remove", path, error))?;
-        }
-        for dir in self.dirs() {
-            disk.sync_dir(dir).map_err(|error| CaDirError::io("write to", dir, error))?;
-        }
+        let finish = |verb, path: &Path, done: io::Result<()>| match done {
+            Err(error) if is_needed(path) => Err(CaDirError::io(verb, path, error)),
+            _ => Ok(()),
+        };
+        self.gone.iter().try_for_each(|path| finish("remove", path, disk.remove(path)))?;
+        self.dirs().into_iter().try_for_each(|dir| finish("write to", dir, disk.sync_dir(dir)))?;
         let pending = dir.join(PENDING);
-        disk.remove(&pending)
-            .and_then(|()| disk.sync_dir(dir))
-            .map_err(|error| CaDirError::io("remove", &pending, error))
+        let ended = disk.remove(&pending).and_then(|()| disk.sync_dir(dir));
+        ended.map_err(|error| CaDirError::io("remove", &pending, error))?;
+        if files.is_empty() { Ok(()) } else { Err(CaDirError::NotReplaced { files }) }
+    }
+
+    fn has_replaced_a_file(&self) -> bool {
+        self.put.iter().any(|path| temporary_path(path).symlink_metadata().is_err())
     }
 
     /// Undoes a transaction that failed before any file was renamed. What the disk does not allow now is
     /// undone when the directory is opened next.
     fn undo(&self, dir: &Path, ledger: &File, disk: &Disk) {
-        let renamed = self.put.iter().any(|path| temporary_path(path).symlink_metadata().is_err());
-        let pending = dir.join(PENDING);
-        if is_pending(dir) && renamed {
-            return;
-        }
         let undo = || {
             // This order matters: as long as the pending file exists, the transaction would be completed.
             if ledger.metadata()?.len() > self.offset {
                 disk.truncate(ledger, self.offset)?;
             }
-            disk.remove(&pending)?;
+            if is_pending(dir) {
+                // As a draft, it still names the temporary files.
+                disk.rename(&dir.join(PENDING), &draft_path(dir))?;
+            }
             for path in &self.put {
-                disk.remove(&temporary_path(path))?;
-                // Removes the directory only if it was created for this transaction and is empty.
-                let _ = disk.remove_dir(parent(path));
+                // A directory that was made for this transaction is empty then.
+                let _ = disk.remove(&temporary_path(path)).and_then(|()| disk.remove_dir(parent(path)));
             }
             disk.remove(&draft_path(dir))
         };
@@ -288,12 +327,6 @@ impl Plan {
 
 fn draft_path(dir: &Path) -> PathBuf {
     dir.join(format!("{PENDING}.new"))
-}
-
-/// Returns the temporary path of a new file.
-fn temporary_path(path: &Path) -> PathBuf {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    path.with_file_name(format!(".{name}.new"))
 }
 
 fn parent(path: &Path) -> &Path {

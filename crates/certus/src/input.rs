@@ -18,6 +18,11 @@ pub(super) fn contents(path: &Path, passphrase: Option<&Passphrase>) -> Result<C
 
 /// Reads a file or standard input.
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, Diagnostic> {
+    read_up_to(path, FILE_BYTES_MAX)
+}
+
+/// Reads a file or standard input, if it has at most `limit` bytes.
+pub(super) fn read_up_to(path: &Path, limit: u64) -> Result<Vec<u8>, Diagnostic> {
     let cannot = |error: std::io::Error| {
         let is_denied = error.kind() == std::io::ErrorKind::PermissionDenied;
         let diagnostic = Diagnostic::new(error_code::FILE, format!("cannot read {}", display_path(path)))
@@ -32,18 +37,16 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, Diagnostic> {
     };
     let mut bytes = Vec::new();
     if is_stdio(path) {
-        std::io::stdin().take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(cannot)?;
+        std::io::stdin().take(limit + 1).read_to_end(&mut bytes).map_err(cannot)?;
     } else {
         let file = std::fs::File::open(path).map_err(cannot)?;
-        bytes.reserve(
-            usize::try_from(file.metadata().map_err(cannot)?.len().min(FILE_BYTES_MAX)).unwrap_or(0),
-        );
-        file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(cannot)?;
+        bytes.reserve(usize::try_from(file.metadata().map_err(cannot)?.len().min(limit)).unwrap_or(0));
+        file.take(limit + 1).read_to_end(&mut bytes).map_err(cannot)?;
     }
-    if bytes.len() as u64 > FILE_BYTES_MAX {
+    if bytes.len() as u64 > limit {
         let diagnostic =
             Diagnostic::new(error_code::OUT_OF_BOUNDS, format!("{} is too large", display_path(path)));
-        return Err(diagnostic.fact("expected", format!("at most {FILE_BYTES_MAX} bytes")));
+        return Err(diagnostic.fact("expected", format!("at most {limit} bytes")));
     }
     Ok(bytes)
 }

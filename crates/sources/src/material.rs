@@ -320,6 +320,10 @@ fn check_pair(pair: &Pair, now: UnixTime) -> Result<(), MaterialError> {
         return Err(MaterialError::Version { which: leaf.subject.clone(), came: details.version });
     }
     if leaf.public_key != *pair.key.public_key() {
+        // The bundle is in reverse order.
+        if leaf.is_ca && pair.certificates.iter().any(|one| one.public_key == *pair.key.public_key()) {
+            return Err(MaterialError::IsCa { which: leaf.subject.clone() });
+        }
         let expected = leaf.key_hash();
         let came = pair.key.public_key().hash();
         return Err(MaterialError::WrongKey { which: leaf.subject.clone(), expected, came });

@@ -1,7 +1,7 @@
 //! Decides which certificates `cert renew` renews, and which cannot be renewed.
 
 use std::collections::HashSet;
-use std::path::Path;
+use std::path::PathBuf;
 
 use certus_pki::diagnostic::in_shell;
 use certus_pki::renewal::overdue_at;
@@ -66,6 +66,8 @@ pub enum SkipReason {
     Files(RenewalError),
     /// The CA may not issue the successor, for example after a change of its name constraints.
     Refused(CaDirError),
+    /// Its files could not be written.
+    Unwritten(CaDirError),
 }
 
 /// The step that replaces a CA that expires.
@@ -141,26 +143,28 @@ impl CaDir {
         plan
     }
 
-    /// Returns the certificates in use with this name or serial. If `object` is a file, `in_file` is the record
-    /// of its certificate.
+    /// Returns the certificates in use with this name or serial. If `object` is a file, `in_file` has its path and the
+    /// record of its certificate.
     pub fn renewable_by_name(
         &self,
         inventory: &Inventory,
         object: &str,
-        in_file: Option<Issued>,
+        in_file: Option<(PathBuf, Issued)>,
         now: UnixTime,
     ) -> Result<Vec<(Issued, CertStatus)>, Diagnostic> {
         let found = match in_file {
             None => inventory.known(object, now).map_err(|error| error.explain())?,
-            // The CA signed it before there was a ledger, or the ledger has no file for it.
-            Some(issued) if issued.file.is_empty() && inventory.revocation(&issued).is_some() => {
-                return Err(revoked_error(inventory, &issued, now));
+            // The named file wins. The ledger has no file for a certificate that is older than it.
+            Some((path, issued))
+                if !issued.role.is_ca()
+                    && self.file(&issued.file).canonicalize().ok() != path.canonicalize().ok() =>
+            {
+                if inventory.revocation(&issued).is_some() {
+                    return Err(revoked_error(inventory, &issued, now));
+                }
+                return Ok(vec![(Issued { file: self.recorded_path(&path), ..issued }, CertStatus::Current)]);
             }
-            Some(issued) if issued.file.is_empty() && !issued.role.is_ca() => {
-                let file = self.recorded_path(Path::new(object));
-                return Ok(vec![(Issued { file, ..issued }, CertStatus::Current)]);
-            }
-            Some(issued) => {
+            Some((_, issued)) => {
                 let is_it = |one: &Issued| one.is_same(&issued) && one.file == issued.file;
                 inventory.statuses(now).into_iter().filter(|(one, _)| is_it(one)).collect()
             }

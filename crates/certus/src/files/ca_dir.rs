@@ -180,14 +180,18 @@ pub(crate) fn relative_to_given(path: &Path, dir: &CaDir, named: &Path) -> PathB
     path.strip_prefix(dir.path()).map_or_else(|_| path.to_owned(), |inside| named.join(inside))
 }
 
+/// Returns the file or the pipe that `object` names, here or in the CA directory.
+pub(crate) fn file_named(object: &str, dir: &CaDir) -> Option<PathBuf> {
+    [PathBuf::from(object), dir.file(object)].into_iter().find(|path| path.exists() && !path.is_dir())
+}
+
 /// Returns the record of the certificate in the file that `object` names, if it names one.
 pub(crate) fn record_in_file(
     object: &str,
     dir: &CaDir,
     inventory: &Inventory,
 ) -> Result<Option<Issued>, Diagnostic> {
-    let candidates = [PathBuf::from(object), dir.file(object)];
-    let Some(path) = candidates.iter().find(|path| path.is_file()) else { return Ok(None) };
+    let Some(path) = &file_named(object, dir) else { return Ok(None) };
     let record = dir.record_of(inventory, &certificates(path)?[0]);
     record.map(Some).map_err(|error| error.explain().fact("file", path.display()))
 }

@@ -3,7 +3,9 @@
 use certus_pki::csr::CsrError;
 use certus_pki::csr_policy::{Request, UnusableName};
 use certus_pki::inspect::RequestDetails;
-use certus_pki::{Diagnostic, Explain, pem};
+use certus_pki::{Diagnostic, Explain, Subject, pem};
+
+use crate::context::Context;
 
 /// A request, and the names in it that cannot be issued as they are.
 pub(crate) struct ParsedRequest {
@@ -36,4 +38,15 @@ pub(crate) fn read(path: &std::path::Path) -> Result<ParsedRequest, Diagnostic> 
         (several, _) => CsrError::NotOne { came: several.len() }.explain(),
     };
     Err(diagnostic.fact("file", crate::input::display_path(path)))
+}
+
+/// Returns a request's subject in a form that all applications read.
+pub(crate) fn subject(context: &Context, requested: &Subject) -> Result<Subject, Diagnostic> {
+    let subject = requested
+        .well_formed()
+        .map_err(|error| error.explain().hint("give the certificate's subject with --cn or --subject"))?;
+    if subject != *requested {
+        context.terminal.note(&format!("the request's subject has a value that is empty or wrongly encoded; the certificate has {subject}"));
+    }
+    Ok(subject)
 }

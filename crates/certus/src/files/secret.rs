@@ -111,3 +111,10 @@ pub(crate) fn root_key(
     let passphrase = given_or_prompt(context, passphrase_file, "passphrase of the root's key:")?;
     PrivateKey::from_pem_with(&text, Some(&passphrase)).map(CaKey::Memory).map_err(|error| error.explain())
 }
+
+/// Notes a passphrase of a PKCS#12 file that Java cannot use.
+pub(crate) fn note_for_java(context: &Context, passphrase: &Passphrase) {
+    if !passphrase.as_str().is_ascii() {
+        context.terminal.note("Java cannot open this file: its passphrase has characters outside ASCII");
+    }
+}

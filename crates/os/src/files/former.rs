@@ -47,11 +47,14 @@ impl FormerFile {
 
     /// Gives a new file this mode, and the former file's owner, group and attributes, as far as this user may. The users and
     /// groups that the ACL names keep their rights. Returns false if the owner or the group was not preserved. Another
-    /// group then gets no permissions.
+    /// group then gets no more than everybody has.
     pub fn hand_over(&self, new: &File, mode: u32) -> io::Result<bool> {
         let made = new.metadata()?;
         let keeps_group = made.gid() == self.meta.gid() || fchown(new, None, Some(self.meta.gid())).is_ok();
-        self.set_permissions(new, if keeps_group { mode & 0o7777 } else { mode & 0o7707 })?;
+        self.set_permissions(
+            new,
+            if keeps_group { mode & 0o7777 } else { mode & (0o7707 | (mode & 0o7) << 3) },
+        )?;
         // This comes last, because only root may change another user's file.
         let keeps_user = made.uid() == self.meta.uid() || fchown(new, Some(self.meta.uid()), None).is_ok();
         Ok(keeps_group && keeps_user)
@@ -78,8 +81,16 @@ impl FormerFile {
             None if present.iter().any(|attribute| attribute.name == ACL) => remove_attribute(new, ACL)?,
             None => {}
         }
-        new.set_permissions(Permissions::from_mode(mode))
+        set_mode(new, mode)
     }
+}
+
+/// Sets the mode of a new file. Some mounts deny that: the file then keeps their mode, unless that opens it to more readers.
+pub fn set_mode(new: &File, mode: u32) -> io::Result<()> {
+    new.set_permissions(Permissions::from_mode(mode)).or_else(|error| {
+        let is_denied = matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported);
+        if is_denied && new.metadata()?.mode() & !mode & 0o044 == 0 { Ok(()) } else { Err(error) }
+    })
 }
 
 /// Returns an ACL in which the owner and others have the rights of `mode`, and the file's group no more than those.

@@ -3,12 +3,12 @@
 //! The new file is written beside its final path, synced and renamed, and then the directory is synced. No other
 //! code does that; the architecture test checks it.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::former::FormerFile;
+use super::former::{FormerFile, set_mode};
 
 /// The mode of files with secrets.
 pub const SECRET_MODE: u32 = 0o600;
@@ -86,7 +86,7 @@ impl<'a> Replacement<'a> {
 /// Creates a file with this content and mode, and syncs it.
 pub fn new_file(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let file = create(path, content)?;
-    file.set_permissions(Permissions::from_mode(mode))?;
+    set_mode(&file, mode)?;
     file.sync_all()
 }
 

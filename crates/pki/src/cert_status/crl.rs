@@ -2,6 +2,8 @@
 //!
 //! The nodes of a cluster do not need CRLs: the managers push revocations (see [`crate::bundle`]).
 
+mod scope;
+
 use std::collections::BTreeMap;
 
 use const_oid::AssociatedOid;
@@ -27,6 +29,7 @@ use crate::names::subject::Subject;
 use crate::x509::cert::Certificate;
 use crate::x509::revocation::Reason;
 use crate::x509::serial::Serial;
+use scope::Scope;
 
 /// The size limit of a CRL. A CRL with a million entries and their reasons is smaller.
 pub const CRL_BYTES_MAX: usize = 64 << 20;
@@ -188,6 +191,7 @@ pub struct Crl {
     /// The OIDs of unsupported critical extensions of the CRL or its entries. They may change the scope of the
     /// CRL.
     pub not_understood: Vec<String>,
+    pub(crate) scope: Scope,
     entries: BTreeMap<Serial, RevokedCert>,
 }
 
@@ -208,6 +212,11 @@ impl Crl {
     /// Returns the entry for a serial number, if it was revoked.
     pub fn entry(&self, serial: &Serial) -> Option<&RevokedCert> {
         self.entries.get(serial)
+    }
+
+    /// Returns true if the CRL has the revocations of all its issuer's certificates, whatever they are.
+    pub fn is_for_all(&self) -> bool {
+        self.not_understood.is_empty() && self.scope == Scope::default()
     }
 
     /// Iterates over the entries by serial number.
@@ -291,6 +300,7 @@ fn read(der: &[u8]) -> der::Result<Crl> {
         this_update: UnixTime::from_secs(0),
         next_update: None,
         not_understood: Vec::new(),
+        scope: Scope::default(),
         entries: BTreeMap::new(),
     };
     list.content.sequence(|fields| {
@@ -358,6 +368,10 @@ impl Crl {
         } else if extension.extn_id == CrlNumber::OID {
             let number = CrlNumber::from_der(value)?;
             self.number = Some(crate::base::hash::hex(number.0.as_bytes()));
+        } else if extension.extn_id == rfc5280::ID_CE_ISSUING_DISTRIBUTION_POINT
+            && let Some(scope) = Scope::read(value).filter(|_| self.scope == Scope::default())
+        {
+            self.scope = scope;
         } else if extension.critical || PARTIAL_CRL_EXTENSIONS.contains(&extension.extn_id) {
             self.not_understood.push(extension.extn_id.to_string());
         }
@@ -437,6 +451,9 @@ pub enum CrlError {
         /// The object identifier of the extension.
         extension: String,
     },
+    /// The CRL is for other certificates of its issuer.
+    #[error("the CRL is only for certificates of another kind, or with another distribution point")]
+    OtherScope,
     /// The CRL has no number, which every CA must include (RFC 5280 5.2.3).
     #[error("the CRL has no number")]
     NoNumber,
@@ -457,6 +474,7 @@ impl Explain for CrlError {
             CrlError::NoNumber => new.hint(
                 "RFC 5280 requires one, but easy-rsa and cfssl write none. Use --ca DIR without --crl, or certus ca import",
             ),
+            CrlError::OtherScope => new.hint("use the CRL at the certificate's own distribution point: certus cert info --text FILE"),
             CrlError::NotUnderstood { extension } => new.fact("extension", extension),
             _ => new,
         }

@@ -272,13 +272,19 @@ fn check_revocation(path: &[&ParsedCertificate], rules: &Rules<'_>) -> Result<()
         let [below, above] = pair else { continue };
         let covered = check_unlisted(below, above, rules)?;
         if index == 0 && !covered {
+            if rules.crls.iter().any(|crl| crl.names(&above.cert)) {
+                return Err(ChainRejection::Crl {
+                    issuer: above.display_name(),
+                    error: CrlError::OtherScope,
+                });
+            }
             return Err(ChainRejection::NoCrl { which: below.display_name(), issuer: above.display_name() });
         }
     }
     Ok(())
 }
 
-/// Checks `below` against the lists of its issuer. Returns false if there are none.
+/// Checks `below` against the lists of its issuer. Returns false if none is complete for it.
 pub(super) fn check_unlisted(
     below: &ParsedCertificate,
     above: &ParsedCertificate,
@@ -286,7 +292,11 @@ pub(super) fn check_unlisted(
 ) -> Result<bool, ChainRejection> {
     let mut covered = false;
     for crl in rules.crls.iter().filter(|crl| crl.names(&above.cert)) {
-        covered = true;
+        let covers = crl.scope.covers(&below.cert);
+        if !covers && crl.entry(&below.cert.serial).is_none() {
+            continue;
+        }
+        covered |= covers;
         let bad = |error| ChainRejection::Crl { issuer: above.display_name(), error };
         crl.check_signed_by(&above.cert).map_err(bad)?;
         crl.check_current(rules.at).map_err(bad)?;

@@ -23,7 +23,7 @@ pub enum Strength {
     /// PBES2 with PBKDF2-HMAC-SHA256 and AES-256-CBC, as openssl 3 and Java 17 write it.
     #[default]
     Present,
-    /// 3DES and SHA-1, the only form that macOS before 15 and Windows before 10 read. A weak passphrase is
+    /// 3DES and SHA-1, the only form that macOS before 15, Windows before 10 and Server 2016 read. A weak passphrase is
     /// quickly guessed.
     Older,
 }

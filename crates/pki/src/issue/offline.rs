@@ -90,6 +90,10 @@ impl Issuer {
         if plan.subject.is_empty() && plan.names.is_empty() && inherited.is_none() {
             return Err(IssueError::Nameless);
         }
+        if plan.subject.well_formed().map_err(IssueError::Subject)? != plan.subject {
+            let why = "a value is empty, or does not fit its string type".to_owned();
+            return Err(IssueError::Subject(crate::subject::SubjectError::Malformed { why }));
+        }
         let mut extensions = cert_extensions(plan, public_key, &self.key_id(), self.url.as_ref())?;
         if let Some(inherited) = inherited {
             inherited.apply(&mut extensions, plan, public_key)?;

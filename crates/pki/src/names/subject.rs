@@ -112,6 +112,24 @@ impl Subject {
         Subject::from_der(&converted.to_der().map_err(malformed)?)
     }
 
+    /// Returns the same name in a form that strict parsers read, such as those of Go and pyca/cryptography. A value that
+    /// does not fit its string type gets another, and loses zero bytes at its end. Empty values are left out.
+    ///
+    /// # Errors
+    /// A value is not text, or has a zero byte within it.
+    pub fn well_formed(&self) -> Result<Subject, SubjectError> {
+        let mut relatives = Vec::new();
+        for relative in self.relatives() {
+            let attributes =
+                relative.into_vec().into_iter().filter_map(|one| text::well_formed(one).transpose());
+            let attributes = attributes.collect::<Result<Vec<_>, _>>()?;
+            if !attributes.is_empty() {
+                relatives.push(Relative::try_from(attributes).map_err(malformed)?);
+            }
+        }
+        Subject::from_der(&relatives.to_der().map_err(malformed)?)
+    }
+
     /// Returns the first common name.
     pub fn first_common_name(&self) -> Option<String> {
         let relatives = self.relatives();

@@ -74,20 +74,20 @@ impl RevocationLists {
         let mut given: Vec<Arc<List>> = Vec::new();
         for crl in crls {
             let new = List::new(crl, &signers, now)?.shared_with(&earlier);
-            let index = given.iter().position(|other| new.has_issuer_of(other) && !new.precedes(other));
+            let index = given.iter().position(|other| new.has_scope_of(other) && !new.precedes(other));
             given.insert(index.unwrap_or(given.len()), new);
         }
         let mut kept = Vec::new();
         for old in earlier.iter().filter(|old| given.iter().all(|new| new.digest != old.digest)) {
-            match given.iter().find(|new| new.has_issuer_of(old)) {
+            match given.iter().find(|new| new.has_scope_of(old)) {
                 Some(next) if next.precedes(old) => return Err(older(&next.crl, &old.crl)),
                 Some(next) if next.is_verified() => {}
                 // One predecessor is enough to fall back on, should the successor's signature be wrong.
-                Some(_) if kept.iter().any(|one: &Arc<List>| one.has_issuer_of(old)) => {}
+                Some(_) if kept.iter().any(|one: &Arc<List>| one.has_scope_of(old)) => {}
                 _ => kept.push(Arc::clone(old)),
             }
         }
-        given.retain(|new| !kept.iter().any(|old| new.has_issuer_of(old) && new.precedes(old)));
+        given.retain(|new| !kept.iter().any(|old| new.has_scope_of(old) && new.precedes(old)));
         let is_related =
             |new: &Arc<List>| new.is_verified() || earlier.iter().any(|old| new.has_issuer_of(old));
         if let Some(old) = earlier.iter().find(|old| old.is_below(known))
@@ -141,7 +141,7 @@ impl RevocationLists {
         warnings.extend(self.missing_crl_warning(own, roots, &known));
         let is_gone = |old: &&Arc<List>| {
             (old.is_below(&known) || !old.is_verified())
-                && !self.given.iter().any(|new| new.has_issuer_of(old))
+                && !self.given.iter().any(|new| new.has_scope_of(old))
         };
         warnings.extend(self.kept.iter().filter(is_gone).map(|old| {
             let message = format!("the CRL of {} is gone: the last one still applies", old.crl.issuer);
@@ -208,14 +208,16 @@ impl RevocationLists {
     ) -> Result<(), Rejection> {
         let mut undecided = None;
         for (index, (below, ca)) in std::iter::once(leaf).chain(cas).zip(cas).enumerate() {
-            let list = self.of(ca);
+            let lists = self.of_each_scope(ca);
+            let list = lists.iter().copied().find(|list| list.crl.scope.covers(below));
             if let Some(RevokedCert { serial, at, reason }) =
-                list.and_then(|list| list.crl.entry(&below.serial))
+                lists.iter().find_map(|list| list.crl.entry(&below.serial))
             {
                 return Err(Rejection::Revoked { serial: *serial, at: *at, reason: *reason });
             }
             let is_given = |list| self.given.iter().any(|given| Arc::ptr_eq(given, list));
             undecided = undecided.or_else(|| match list {
+                None if index == 0 && !lists.is_empty() => Some(CrlError::OtherScope.explain()),
                 None if index == 0 => Some(self.missing(ca)),
                 Some(list) if self.on_outdated == OnOutdated::Refuse && (index == 0 || is_given(list)) => {
                     list.outdated(now)
@@ -234,6 +236,17 @@ impl RevocationLists {
         self.all().find(|list| list.is_signed_by(ca))
     }
 
+    /// Returns the newest CRL that `ca` signed for each scope.
+    fn of_each_scope(&self, ca: &Certificate) -> Vec<&Arc<List>> {
+        let mut newest: Vec<&Arc<List>> = Vec::new();
+        for list in self.all() {
+            if newest.iter().all(|newer| newer.crl.scope != list.crl.scope) && list.is_signed_by(ca) {
+                newest.push(list);
+            }
+        }
+        newest
+    }
+
     fn missing(&self, ca: &Certificate) -> Diagnostic {
         let message = match self.all().any(|list| list.crl.names(ca)) {
             true => format!("the CRL of {} has no valid signature of that CA", ca.subject),
@@ -249,7 +262,7 @@ impl RevocationLists {
     /// Iterates over the newest given CRL of each issuer.
     fn newest(&self) -> impl Iterator<Item = &Arc<List>> {
         self.given.iter().enumerate().filter_map(|(place, list)| {
-            (!self.given[..place].iter().any(|newer| newer.has_issuer_of(list))).then_some(list)
+            (!self.given[..place].iter().any(|newer| newer.has_scope_of(list))).then_some(list)
         })
     }
 }
@@ -269,7 +282,7 @@ impl List {
         if let Some(extension) = crl.not_understood.first() {
             let why = of_issuer(CrlError::NotUnderstood { extension: extension.clone() });
             return Err(
-                why.hint("use the CA's complete CRL: delta, indirect and partitioned CRLs are not read")
+                why.hint("use the CA's complete CRL: delta CRLs, indirect CRLs and those for some reasons only are not read")
             );
         }
         if crl.this_update > now.plus(CLOCK_SKEW_MAX) {
@@ -323,6 +336,11 @@ impl List {
             self.refuted.get_or_init(|| ca.key_hash());
         }
         is_signed
+    }
+
+    /// Returns true if one CRL replaces the other. A CA may have several, each for some of its certificates.
+    fn has_scope_of(&self, other: &List) -> bool {
+        self.has_issuer_of(other) && self.crl.scope == other.crl.scope
     }
 
     /// Returns true unless names, key identifiers or verified signers differ.

@@ -63,7 +63,9 @@ pub(super) async fn sign(
 ) -> Result<v1::Certified, Diagnostic> {
     let subject = match &request.subject[..] {
         [] => Subject::empty(),
-        der => Subject::from_der(der).map_err(|error| error.explain())?,
+        der => Subject::from_der(der)
+            .and_then(|subject| subject.well_formed())
+            .map_err(|error| error.explain())?,
     };
     let (emails, names): (Vec<String>, _) =
         request.names.iter().cloned().partition(|name| name.starts_with(EMAIL));

@@ -128,7 +128,7 @@ impl RevocationLists {
             let now = self.managers.state.now();
             let at = if supply == Supply::Returned { now.min(list.this_update) } else { now };
             list.check_current(at).map_err(|error| error.explain())?;
-            if !list.not_understood.is_empty() {
+            if !list.is_for_all() {
                 return Err(refused("is a delta CRL, or covers only a part of its certificates"));
             }
             let last = self.store.list(&ca.key_hash);

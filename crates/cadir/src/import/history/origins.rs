@@ -52,7 +52,7 @@ impl History {
         let has_database = !from.is_empty();
         // A delta CRL, or one for a part of the certificates, has a critical extension.
         let lists = self.lists.iter().zip(&self.list_origins);
-        let lists = lists.filter(|((ca, list), _)| *ca == position && list.not_understood.is_empty());
+        let lists = lists.filter(|((ca, list), _)| *ca == position && list.is_for_all());
         let newest = lists.map(|((_, list), origin)| (list, origin)).max_by_key(|(list, _)| list.this_update);
         from.extend(newest.map(|(list, origin)| format!("{origin} of {}", list.this_update.date())));
 

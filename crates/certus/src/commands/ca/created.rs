@@ -13,7 +13,7 @@ use crate::files::output_file::Ending;
 use crate::output::format;
 
 /// The note about a root whose key is in hardware.
-pub(crate) const NO_COPY: &str = "the root's key is only in its PKCS#11 token, and is lost with it: back the token up with the vendor's tool";
+pub(crate) const NO_COPY: &str = "the root's key is only in its PKCS#11 token, and is lost with it: back the token up with the vendor's tool. A YubiHSM 2 backs up only keys whose URI had extractable=true";
 
 /// A created certificate with its files, as data.
 #[derive(Serialize)]
@@ -140,6 +140,16 @@ pub(crate) fn note_limits(context: &Context, leaves: &[MadeLeaf]) {
             leaf.certificate.common_name()
         ));
     }
+    let is_too_long = |leaf: &MadeLeaf| {
+        let certificate = &leaf.certificate;
+        leaf.role == certus_cadir::Role::Server
+            && certificate.not_after.secs_since(certificate.not_before) > APPLE_DAYS_MAX * 86_400
+    };
+    if leaves.iter().any(is_too_long) {
+        context.terminal.note(&format!(
+            "macOS and iOS reject a server's certificate that is valid for more than {APPLE_DAYS_MAX} days"
+        ));
+    }
     let is_alone = |leaf: &MadeLeaf| {
         leaf.cert.as_deref().and_then(Ending::of) == Some(Ending::Der)
             && leaf.chain != leaf.certificate.to_pem()
@@ -149,6 +159,8 @@ pub(crate) fn note_limits(context: &Context, leaves: &[MadeLeaf]) {
     }
     note_wildcard(context, leaves.iter().flat_map(|leaf| &leaf.certificate.sans));
 }
+
+const APPLE_DAYS_MAX: i64 = 825;
 
 pub(crate) const DER_LACKS_ISSUER: &str =
     "a DER file has only one certificate: clients also need the intermediate CA";

@@ -26,7 +26,7 @@ pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exi
     let subject = match (&sign.subject, &sign.cn) {
         (Some(subject), _) => subject.clone(),
         (None, Some(name)) => Subject::common_name(name).map_err(|error| error.explain())?,
-        (None, None) => request.claims.subject,
+        (None, None) => crate::files::request::subject(context, &request.claims.subject)?,
     };
     let place = ca_dir::ca_path(&sign.ca_args, None);
     let is_directory =

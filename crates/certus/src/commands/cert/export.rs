@@ -75,6 +75,10 @@ pub(crate) async fn run(context: &Context, mut export: Export) -> Result<Exit, D
             .terminal
             .note("Java finds no certificate in this store: leave out --legacy, or set a passphrase");
     }
+    passphrase
+        .iter()
+        .filter(|_| form == ExportForm::Pkcs12)
+        .for_each(|passphrase| secret::note_for_java(context, passphrase));
     check_output(&export, &material, has_key, passphrase.clone())?;
     form::refuse_unused(&export, form, has_key)?;
     if export.key.is_some() && !has_key {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use certus_cadir::{
-    ALL_LISTS, Access, CaDir, Issued, PlannedRenewal, RenewalPlan, RenewalSigners, Renewed, RenewedBy,
-    Secrets, Selection, Signing, SkipReason,
+    ALL_LISTS, Access, CaDir, CertStatus, Inventory, Issued, PlannedRenewal, RenewalPlan, RenewalSigners,
+    Renewed, RenewedBy, Secrets, Selection, Signing, SkipReason,
 };
 use certus_client::files::in_shell;
 use certus_pki::{Diagnostic, Explain, UnixTime, error_code};
@@ -144,6 +144,8 @@ struct Part {
     by: RenewedBy,
     plan: RenewalPlan,
     expiry: CaExpiry,
+    /// The arguments that name nothing to renew.
+    unknown: Vec<(String, Diagnostic)>,
 }
 
 fn renew_part(
@@ -159,7 +161,7 @@ fn renew_part(
     let Part { plan, expiry, .. } = part;
     note_same_keys(context, &plan.renewals);
     note_extensions(context, &plan.renewals, signing);
-    let renewed = dir.renew(signing, &std::mem::take(&mut plan.renewals), renew.revoke, now, &mut serials());
+    let renewed = dir.renew(signing, plan, renew.revoke, now, &mut serials());
     let (made, revoked) = renewed.map_err(|error| error.explain())?;
     note_limits(context, &made);
     plan.is_limited_by_ca |= renew.due && expiry.is_near(now) && made.iter().any(|leaf| leaf.shortened);
@@ -185,10 +187,15 @@ fn plan_renewals(
         renew.ca_args.ca_key.is_some() || ca_dir::names_issuer(dir, &ca_dir::ca_path(&renew.ca_args, None));
     let signers = if is_named { Ok(RenewalSigners::default()) } else { dir.renewal_signers(&inventory, now) };
     let signers = signers.map_err(|error| error.explain())?;
-    let mut named = Vec::new();
+    let (mut named, mut unknown) = (Vec::new(), Vec::new());
     for object in &renew.objects {
-        let in_file = ca_dir::record_in_file(object, dir, &inventory)?;
-        named.extend(dir.renewable_by_name(&inventory, object, in_file, now)?);
+        match renewable(dir, &inventory, object, now) {
+            Ok(found) => named.extend(found),
+            Err(why) => unknown.push((object.clone(), why)),
+        }
+    }
+    if named.is_empty() && !unknown.is_empty() {
+        return Err(unknown.remove(0).1);
     }
     let mut cas: BTreeSet<RenewedBy> = match renew.due || renew.all {
         true => inventory.renewable(now).into_iter().map(|(issued, _)| signers.of(issued)).collect(),
@@ -214,9 +221,27 @@ fn plan_renewals(
         if let RenewedBy::Nobody(issuer) = &by {
             plan.skip_without_issuer(issuer);
         }
-        Ok(Part { by, plan, expiry })
+        Ok(Part { by, plan, expiry, unknown: std::mem::take(&mut unknown) })
     };
     cas.into_iter().map(part).collect()
+}
+
+/// Returns the certificates that one argument names.
+fn renewable(
+    dir: &CaDir,
+    inventory: &Inventory,
+    object: &str,
+    now: UnixTime,
+) -> Result<Vec<(Issued, CertStatus)>, Diagnostic> {
+    let file = ca_dir::file_named(object, dir);
+    if file.as_ref().is_some_and(|file| !file.is_file()) {
+        return Err(Diagnostic::new(
+            error_code::USAGE,
+            format!("{object} is not a file that can be replaced"),
+        )
+        .hint("give the certificate's file, or its name"));
+    }
+    dir.renewable_by_name(inventory, object, file.zip(ca_dir::record_in_file(object, dir, inventory)?), now)
 }
 
 fn report(
@@ -248,8 +273,15 @@ fn report(
             ),
             SkipReason::Files(error) => ca_dir::with_ca_option(&error.to_string(), &renew.ca_args),
             SkipReason::Refused(error) => error.explain().message,
+            SkipReason::Unwritten(error) => with_hint(&error.explain()),
         },
     };
+    let unknown = parts.iter().flat_map(|part| &part.unknown).map(|(name, why)| NotRenewed {
+        name: name.clone(),
+        serial: String::new(),
+        file: None,
+        why: with_hint(why),
+    });
     let next_due = parts.iter().filter_map(|part| part.plan.next_due).min();
     let report = Report {
         made,
@@ -259,6 +291,7 @@ fn report(
         left: parts
             .iter()
             .flat_map(|part| part.plan.skipped.iter().map(|one| not_renewed(one, &part.expiry)))
+            .chain(unknown)
             .collect(),
         next_due: next_due.map(|due| due.to_string()),
     };
@@ -272,6 +305,10 @@ fn report(
     } else {
         Exit::Problems
     }
+}
+
+fn with_hint(why: &Diagnostic) -> String {
+    format!("{why}{}", why.hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default())
 }
 
 fn report_text(

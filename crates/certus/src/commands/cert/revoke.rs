@@ -154,7 +154,7 @@ fn chain_in_file(object: &str) -> Result<Option<Vec<Certificate>>, Diagnostic> {
     let path = Path::new(object);
     let is_named =
         object.contains('/') || [".crt", ".pem", ".cer", ".der"].iter().any(|end| object.ends_with(end));
-    if !is_named || !path.is_file() {
+    if !is_named || !path.exists() || path.is_dir() {
         return Ok(None);
     }
     files::certificates(path).map(|chain| Some(chain).filter(|chain| !chain.is_empty()))

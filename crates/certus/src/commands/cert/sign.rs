@@ -34,7 +34,7 @@ pub(crate) async fn run(context: &Context, sign: Sign) -> Result<Exit, Diagnosti
     let subject = match (&sign.subject, &sign.cn) {
         (Some(subject), _) => subject.clone(),
         (None, Some(name)) => Subject::common_name(name).map_err(|error| error.explain())?,
-        (None, None) => claims.subject.clone(),
+        (None, None) => files::request::subject(context, &claims.subject)?,
     };
     let selection = NameSelection {
         policy: name_policy(&sign)?,

@@ -425,9 +425,10 @@ fn lists_of_openssl_may_be_large_and_revoke_an_issuer() {
     wait_until_cut(streams, &of_ann, &server);
     server.wait_for_log("this node's intermediate CA CN=Certus CA issuer is revoked");
 
-    let part = "crl_extensions=part\n[part]\nissuingDistributionPoint=critical,onlyuser:TRUE\n";
+    let part =
+        "crl_extensions=part\n[part]\nissuingDistributionPoint=critical,onlysomereasons:keyCompromise\n";
     replace(&world, &list_of_openssl(&world, "ca", &[], part));
-    world.run(&["config", "check", "srv.yaml"]).failed(3, "CT-1209").says("partitioned");
+    world.run(&["config", "check", "srv.yaml"]).failed(3, "CT-1209").says("some reasons only");
 }
 
 #[test]

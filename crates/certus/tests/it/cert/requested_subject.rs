@@ -30,3 +30,26 @@ fn a_ca_in_files_signs_no_common_name_that_was_not_granted() {
         assert_eq!(info["certificates"][0]["subject"], "CN=bob@example.org");
     }
 }
+
+#[test]
+fn a_wrongly_encoded_subject_is_signed_in_a_form_that_others_read() {
+    if !test_requirements::has_python_module("cryptography") {
+        return;
+    }
+    let world = World::new();
+    let _manager = world.manager();
+    world.line("ca init --preset mesh -o pki").ok();
+    world.line("key create -o meter.key").ok();
+    // `meter_17` and `R&D` as PrintableStrings, and an empty unit.
+    let subject = "CN=#13086d657465725f3137,OU=#0c00,O=#1303522644";
+    world.line(&format!("csr create --key meter.key --subject {subject} -o meter.csr")).ok();
+    for signer in ["--ca pki", "--cluster"] {
+        let said = world
+            .line(&format!("cert sign meter.csr --role server --dns meter_17 -o meter.crt --force {signer}"))
+            .ok();
+        assert!(said.stderr.contains("wrongly encoded"), "{}", said.stderr);
+        let read = "from cryptography import x509; print(x509.load_pem_x509_certificate(open('meter.crt', 'rb').read()).subject.rfc4514_string())";
+        assert_eq!(world.shell(&format!("python3 -c \"{read}\"")).ok().stdout, "CN=meter_17,O=R&D\n");
+    }
+    world.line(&format!("cert issue --role client --subject {subject} --ca pki")).failed(1, "CT-1205");
+}

@@ -156,3 +156,43 @@ fn strict_refuses_what_causes_a_remark() {
     assert!(accepted.stdout.contains("RFC 5280 4.2.1.6"), "{}", accepted.stdout);
     world.run(&["cert", "verify", "a.der", "--ca", "ca.crt", "--strict"]).failed(1, "CT-1214");
 }
+
+#[test]
+fn a_crl_with_a_distribution_point_counts_for_the_certificates_that_name_it() {
+    if !test_requirements::has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    world.line("ca init --preset mesh -o pki").ok();
+    for (name, url) in [("ann", "one"), ("bob", "one"), ("cyd", "two")] {
+        world
+            .line(&format!("cert issue --role agent {name} --ca pki -o . --crl-url http://ca.test/{url}"))
+            .ok();
+    }
+    world.line("cert issue --role agent dan --ca pki -o .").ok();
+    world.shell("touch index; echo 01 > number; cp pki/ca.crt root.pem").ok();
+    for (point, accepted) in [
+        ("fullname=URI:http://ca.test/one\nonlyuser=TRUE", &["ann"][..]),
+        ("onlyuser=TRUE", &["ann", "cyd", "dan"]),
+        ("onlyCA=TRUE", &[]),
+        ("onlysomereasons=keyCompromise", &[]),
+    ] {
+        world.write("ca.cnf", &format!(
+            "[ca]\ndefault_ca=d\n[d]\ndatabase=index\ncrlnumber=number\ncertificate=pki/ca.crt\nprivate_key=pki/ca.key\n\
+             default_md=sha256\ndefault_crl_days=2\ncrl_extensions=list\n[list]\nissuingDistributionPoint=critical,@point\n[point]\n{point}\n"
+        ));
+        world
+            .shell(
+                "openssl ca -config ca.cnf -revoke bob.crt || true; openssl ca -config ca.cnf -gencrl -out list.crl",
+            )
+            .ok();
+        for name in ["ann", "bob", "cyd", "dan"] {
+            let ours = world.line(&format!("cert verify --ca root.pem --crl list.crl {name}.crt")).code == 0;
+            let theirs = world
+                .shell(&format!("openssl verify -crl_check -CRLfile list.crl -CAfile root.pem {name}.crt"))
+                .code
+                == 0;
+            assert_eq!([ours, theirs], [accepted.contains(&name); 2], "{point}: {name}");
+        }
+    }
+}

@@ -40,3 +40,27 @@ fn malformed_names_are_rejected_with_the_reason() {
     assert!(Subject::common_name(&"x".repeat(65)).is_err());
     assert!(Subject::common_name(&"ü".repeat(64)).is_ok());
 }
+
+#[test]
+fn a_value_that_does_not_fit_its_type_is_encoded_again_or_refused() {
+    for (given, expected) in [
+        ("CN=#1303612062", Some("CN=#1303612062")),
+        ("CN=#1e020061", Some("CN=#1e020061")),
+        ("CN=#1303615f62", Some("CN=a_b")),
+        ("CN=#13022a26", Some("CN=*&")),
+        ("CN=#1302c3a4", Some("CN=ä")),
+        ("CN=#1401e4", Some("CN=ä")),
+        ("CN=#1a0161", Some("CN=a")),
+        ("CN=#0c026100", Some("CN=a")),
+        ("CN=a,OU=#0c00,C=#1300", Some("CN=a")),
+        ("emailAddress=#1303614062", Some("emailAddress=a@b")),
+        ("serialNumber=#1303615f62", Some("serialNumber=#0c03615f62")),
+        ("CN=#0c03610062", None),
+        ("CN=#0c01ff", None),
+        ("CN=#020101", None),
+        ("C=#1303555341", None),
+    ] {
+        let expected = expected.map(|text| text.parse::<Subject>().unwrap());
+        assert_eq!(given.parse::<Subject>().unwrap().well_formed().ok(), expected, "{given}");
+    }
+}

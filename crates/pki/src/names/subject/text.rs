@@ -154,15 +154,59 @@ pub(super) fn attribute(oid: ObjectIdentifier, value: &str) -> Result<AttributeT
     if oid == rfc4519::COUNTRY_NAME && !(chars == 2 && value.bytes().all(|b| b.is_ascii_alphabetic())) {
         return Err(SubjectError::value(name, "two letters (ISO 3166)", value));
     }
-    let printable = |b: u8| b.is_ascii_alphanumeric() || b" '()+,-./:=?".contains(&b);
     let tag = match kind {
         Kind::Utf8 => Tag::Utf8String,
-        Kind::Printable if value.bytes().all(printable) => Tag::PrintableString,
+        Kind::Printable if value.bytes().all(is_printable) => Tag::PrintableString,
         Kind::Printable => return Err(SubjectError::value(name, "letters, digits and '()+,-./:=?", value)),
         Kind::Ia5 if value.is_ascii() => Tag::Ia5String,
         Kind::Ia5 => return Err(SubjectError::value(name, "ASCII", value)),
     };
     Ok(AttributeTypeAndValue { oid, value: Any::new(tag, value.as_bytes()).map_err(malformed)? })
+}
+
+fn is_printable(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b" '()+,-./:=?".contains(&byte)
+}
+
+/// Returns an attribute with a string type that fits its text; `None` if it is empty.
+pub(super) fn well_formed(
+    given: AttributeTypeAndValue,
+) -> Result<Option<AttributeTypeAndValue>, SubjectError> {
+    let (oid, tag, bytes) = (given.oid, given.value.tag(), given.value.value());
+    let name = TYPES
+        .iter()
+        .find(|(_, known, ..)| *known == oid)
+        .map_or_else(|| oid.to_string(), |(name, ..)| (*name).to_owned());
+    // Devices put UTF-8 into types that are for ASCII.
+    let as_utf8 = || {
+        String::from_utf8(bytes.to_vec())
+            .ok()
+            .filter(|_| matches!(tag, Tag::PrintableString | Tag::Ia5String))
+    };
+    let text = value_of(&given.value)
+        .or_else(as_utf8)
+        .ok_or_else(|| SubjectError::value(&name, "text", &hex(bytes)))?;
+    let value = text.trim_end_matches('\0');
+    if value.is_empty() {
+        return Ok(None);
+    }
+    if value.contains('\0') || oid == rfc4519::COUNTRY_NAME && value.len() != 2 {
+        return attribute(oid, value).map(Some);
+    }
+    let fits = match tag {
+        Tag::Utf8String => true,
+        Tag::BmpString => value.chars().all(|c| c.len_utf16() == 1),
+        Tag::PrintableString => value.bytes().all(is_printable),
+        Tag::NumericString => value.bytes().all(|byte| byte == b' ' || byte.is_ascii_digit()),
+        Tag::Ia5String | Tag::TeletexString => value.is_ascii(),
+        _ => false,
+    };
+    if fits && value == text {
+        return Ok(Some(given));
+    }
+    let in_utf8 =
+        || Any::new(Tag::Utf8String, value.as_bytes()).map(|value| AttributeTypeAndValue { oid, value });
+    attribute(oid, value).or_else(|_| in_utf8().map_err(malformed)).map(Some)
 }
 
 /// Removes the escapes of a value (RFC 4514 §3): both `\,` and `\2C` are a comma. Spaces at the ends are

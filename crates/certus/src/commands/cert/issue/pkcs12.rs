@@ -49,6 +49,7 @@ impl<'a> Pkcs12<'a> {
             None => secret::prompt(context, &format!("passphrase for {}", path.display()), true)
                 .map_err(|why| why.hint("add --p12-passphrase-file FILE, or `-` for standard input"))?,
         };
+        secret::note_for_java(context, &passphrase);
         Ok(Some(Pkcs12 { path, passphrase, issue }))
     }
 

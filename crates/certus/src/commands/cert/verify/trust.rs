@@ -155,7 +155,9 @@ fn roots_in(dir: &Path) -> Result<Vec<Vec<u8>>, Diagnostic> {
 pub(super) fn lists(path: &Path) -> Result<Vec<Crl>, Diagnostic> {
     let diagnostic =
         |error: certus_pki::crl::CrlError| error.explain().fact("file", crate::input::display_path(path));
-    let contents = crate::input::contents(path, None)?;
+    let bytes = crate::input::read_up_to(path, certus_pki::crl::CRL_BYTES_MAX as u64)?;
+    let contents = certus_pki::reader::read(&bytes, None)
+        .map_err(|error| error.explain().fact("file", crate::input::display_path(path)))?;
     let blocks = contents.labelled(pem::X509_CRL);
     let lists =
         blocks.map(|block| Crl::from_der(&block.der)).collect::<Result<Vec<_>, _>>().map_err(diagnostic)?;

@@ -161,7 +161,7 @@ pub(super) const NOT_CHECKED: &[(&str, &str)] = &[
     ),
     (
         "RFC 5280 5.2.4, 5.2.5, 5.2.6 | list | delta and partial lists | consistent scopes, base numbers and entries",
-        "such lists are refused as a whole",
+        "delta lists are refused as a whole, and a partial list counts only within its scope",
     ),
     (
         "Baseline Requirements 7.1.2 | all | serial number | random, and not sequential",
