@@ -77,6 +77,9 @@ pub const STEPS_AT_ONCE: usize = 200;
 /// node could not renew while no manager led.
 pub const FORGETS_AFTER_LEADING: Lifetime = Lifetime::from_hours(1);
 
+/// How long an application may go on presenting a certificate after it has got the successor, until its reload ends.
+pub const LOADED_WITHIN: Lifetime = Lifetime::from_minutes(1);
+
 /// RFC 5280 3.3: a revoked certificate stays on the CRL until one CRL has been issued after its expiry.
 pub const LISTED_AFTER_EXPIRY: Lifetime = Lifetime::from_days(2);
 

@@ -12,9 +12,9 @@ use super::issuers::{
 };
 use super::{
     adopted_cert, adopted_issuers, cluster, company, journal, live_service_certs, managers, revocations_from,
-    root_rotation, roots, signing_root, trusted_roots,
+    root_rotation, roots, service_cert, signing_root, trusted_roots,
 };
-use crate::limits::{CHUNK, LISTED_AFTER_EXPIRY};
+use crate::limits::{CHUNK, LISTED_AFTER_EXPIRY, LOADED_WITHIN};
 use crate::record::{Cause, CertRecord, ChainRoot, IssuerCert, RootRecord, ServiceHolder, Task};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_ISSUER_CERT, META_SERVICE_CERT, decode, get, key, walk, walk_meta};
@@ -307,11 +307,18 @@ fn is_in_use(
             return Ok(true);
         }
     }
+    // A root that is being replaced may be about to sign its last CRL.
+    let can_wait = root_rotation(view)?.is_none_or(|rotation| rotation.replaced.is_none());
     for cert in live_service_certs(view, now)? {
-        // A person needs time to install the successor of a manually issued certificate.
-        let may_be_used = cert.replaced_by.is_none() || matches!(cert.holder, ServiceHolder::Manual { .. });
         let chain_root = get::<ChainRoot>(view, Table::Meta, &key::chain_root(&cert.cert))?;
-        if may_be_used && chain_root.is_some_and(|own| own.root_id == root_id) {
+        if chain_root.is_none_or(|own| own.root_id != root_id) {
+            continue;
+        }
+        let Some(successor) = &cert.replaced_by else { return Ok(true) };
+        let is_loading =
+            service_cert(view, successor)?.is_some_and(|next| now < next.issued_at.plus(LOADED_WITHIN));
+        // A person needs longer to install the successor of a manually issued certificate.
+        if can_wait && is_loading || matches!(cert.holder, ServiceHolder::Manual { .. }) {
             return Ok(true);
         }
     }
