@@ -182,6 +182,8 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/TestRules",
     "/certus.v1.Cluster/CompanyRoot",
     "/certus.v1.Cluster/ListBlocks",
+    "/certus.v1.Cluster/ListServices",
+    "/certus.v1.Cluster/Drain",
     "/certus.v1.Quorum/Replicate",
     "/certus.v1.Quorum/Snapshot",
     "/certus.v1.Quorum/Propose",
@@ -200,6 +202,8 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Quorum/Outbox",
     "/certus.v1.Quorum/UseRootKey",
     "/certus.v1.Quorum/Stopping",
+    "/certus.v1.Quorum/FollowDirectory",
+    "/certus.v1.Quorum/DrainHere",
 ];
 
 #[cfg(test)]

@@ -105,6 +105,8 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/TestRules", Repeat::Read),
     ("/certus.v1.Cluster/CompanyRoot", Repeat::Freely),
     ("/certus.v1.Cluster/ListBlocks", Repeat::Read),
+    ("/certus.v1.Cluster/ListServices", Repeat::Read),
+    ("/certus.v1.Cluster/Drain", Repeat::Freely),
     // Managers call each other over their own channels (`manager_channel`).
     ("/certus.v1.Quorum/Replicate", Repeat::Never),
     ("/certus.v1.Quorum/Snapshot", Repeat::Never),
@@ -124,6 +126,8 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Quorum/Outbox", Repeat::Never),
     ("/certus.v1.Quorum/UseRootKey", Repeat::Never),
     ("/certus.v1.Quorum/Stopping", Repeat::Never),
+    ("/certus.v1.Quorum/FollowDirectory", Repeat::Never),
+    ("/certus.v1.Quorum/DrainHere", Repeat::Never),
 ];
 
 /// Returns what to do if `call` gets no answer.

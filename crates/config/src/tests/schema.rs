@@ -80,7 +80,9 @@ fn the_schema_has_the_readers_keys() {
         assert_eq!(known, keys, "{section}");
         assert_eq!(object["additionalProperties"], false, "{section}");
     }
-    assert_eq!(schema["$defs"]["peer"]["required"], serde_json::json!(["id", "transport", "address"]));
+    // `service` can take the place of each key of a peer.
+    let required = ["listener", "peer"].map(|section| schema["$defs"][section]["required"].clone());
+    assert_eq!(required, [serde_json::json!(["address"]), serde_json::json!([])]);
 }
 
 #[test]

@@ -135,6 +135,7 @@ fn effect(call: &str) -> Effect {
         | "Cluster/ListRules"
         | "Cluster/TestRules"
         | "Cluster/ListBlocks"
+        | "Cluster/ListServices"
         | "Cluster/ListFlows"
         | "Cluster/GetReport"
         | "Cluster/Outlook"
@@ -145,6 +146,7 @@ fn effect(call: &str) -> Effect {
         | "Cluster/Sign"
         | "Cluster/AddRevocationLists"
         | "Cluster/AllowWorkload"
+        | "Cluster/Drain"
         | "Cluster/ForbidWorkload"
         | "Cluster/DeactivateAccount" => Effect::Operates,
         // A preview is for those who may carry the event out.
@@ -196,6 +198,8 @@ fn effect(call: &str) -> Effect {
         | "Quorum/FlowsHere"
         | "Quorum/ReportHere"
         | "Quorum/Outbox"
+        | "Quorum/FollowDirectory"
+        | "Quorum/DrainHere"
         | "Quorum/Redeem" => Effect::Other,
         _ => panic!("{call}: say here what it does"),
     }
