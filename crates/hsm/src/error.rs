@@ -30,7 +30,7 @@ pub(crate) fn failed(error: Error) -> Diagnostic {
         | SessionReadOnly
         | ActionProhibited
         | OperationNotInitialized => unusable("the PKCS#11 token does not support or permit this")
-            .hint("try another key type, or make the key with the vendor's tool and give its URI"),
+            .hint("try another key type, or make the key with the vendor's tool and give its URI; in a rotation, with --new-root-key or --issuer-key"),
         // Cloud KMS keeps the label of a destroyed key.
         ArgumentsBad if matches!(function, Function::GenerateKeyPair) => {
             unusable("the PKCS#11 token refuses to generate this key")

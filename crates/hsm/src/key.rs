@@ -417,7 +417,7 @@ fn needs_key(place: &KeyUri, key_type: KeyType, refusal: Diagnostic) -> Diagnost
     let why =
         unusable(format!("the PKCS#11 token generates no {key_type} key for Certus, and has no unused one"));
     Diagnostic { facts: refusal.facts, ..why }.fact("because", refusal.message).fact("key", place.location()).hint(format!(
-        "make one with the vendor's tool, with a label such as `{label}-2`, or choose another --key-type. If a running \
+        "make one with the vendor's tool, with a new label that begins with `{label}-`, or choose another --key-type. If a running \
          manager has not found it after a minute, restart it"
     ))
 }

@@ -17,6 +17,7 @@ use super::auth_layer::unconfirmed;
 use super::raft_sender::{is_newer_than_state, may_send_as};
 use super::{Caller, caller_of, enforcement, refuse};
 use crate::context::ManagerContext;
+use crate::keys::tokens::keys_on_record;
 use crate::life_cycle::{clock, trials};
 use crate::managers::register::RegistrationRequest;
 use crate::state::requester::{self, Requester};
@@ -97,6 +98,18 @@ impl v1::quorum_server::Quorum for Quorum {
         let node = caller_of(&request)?;
         let request = request.into_inner();
         let csr = certus_wire::csr_of(&request.issuer_csr).map_err(|error| refuse(&error))?;
+        // The log itself refuses the key of another issuer for nodes.
+        let (state, key) = (&self.context.state, csr.public_key.hash());
+        let is_of_other_kind = state.read(|view| {
+            Ok(certus_ca::issuer(view, &key)?.is_none() && keys_on_record(view, state.now())?.contains(&key))
+        });
+        if is_of_other_kind.map_err(|error| refuse(&error))? {
+            let message = format!("another CA of the cluster has or had the key {}", key.short());
+            return Err(refuse(&certus_pki::Diagnostic::new(
+                certus_pki::error_code::ALREADY_EXISTS,
+                message,
+            )));
+        }
         let registration = RegistrationRequest {
             node,
             address: request.address,

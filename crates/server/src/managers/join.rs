@@ -183,26 +183,34 @@ impl Registering<'_> {
     /// Sends the request to the managers in turn, and writes the answer. Returns the number and the cluster
     /// key.
     async fn run(&self) -> Result<(u64, SealingKey), JoinManagerError> {
+        // The node's own key has the type of the manager that admitted it.
+        let key_type = self.options.key_type.unwrap_or_else(|| self.stored.key.public_key().key_type());
+        // Only the cluster knows which of the keys that were made ahead it has had.
+        let mut used = Vec::new();
+        loop {
+            let key = new_issuer_key(self.options.issuer_key.uri(), key_type, used.clone())
+                .map_err(JoinManagerError::Keys)?;
+            let (hash, is_made_ahead) =
+                (key.public_key().hash(), key.location().is_some_and(|uri| !uri.is_numbered()));
+            match self.enlist(key).await {
+                Err(JoinManagerError::Refused(why))
+                    if is_made_ahead
+                        && why.code == error_code::ALREADY_EXISTS
+                        && why.message.contains(&hash.short()) =>
+                {
+                    used.push(hash)
+                }
+                enlisted => return enlisted,
+            }
+        }
+    }
+
+    async fn enlist(&self, issuer_key: SigningKey) -> Result<(u64, SealingKey), JoinManagerError> {
         let own = Identity::new(&self.stored.key, self.stored.chain.clone());
         let own = own.map_err(JoinManagerError::Identity)?;
         let bundle = Arc::new(self.stored.bundle.clone());
         let snapshot = Snapshot::new(Some(Arc::new(own)), bundle);
         let publisher = Publisher::new(snapshot, self.options.clock.clone());
-        // The node's own key has the type of the manager that admitted it.
-        let key_type = self.options.key_type.unwrap_or_else(|| self.stored.key.public_key().key_type());
-        // The cluster refuses the key of another issuer.
-        let roots = self
-            .stored
-            .bundle
-            .roots()
-            .iter()
-            .filter_map(|root| certus_pki::Certificate::from_der(root.der()).ok());
-        let issuer_key = new_issuer_key(
-            self.options.issuer_key.uri(),
-            key_type,
-            roots.map(|root| root.key_hash()).collect(),
-        )
-        .map_err(JoinManagerError::Keys)?;
         let csr = issuer_key
             .with(|key| Csr::make(key, self.options.id.as_str()))
             .map_err(JoinManagerError::Keys)?;

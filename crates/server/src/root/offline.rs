@@ -27,6 +27,7 @@ use crate::keys::ManagerDir;
 use crate::keys::sealing::SealingKey;
 use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::{SigningRoot, former_root, signing_root};
+use crate::keys::tokens::keys_on_record;
 use crate::metrics::ManagerMetrics;
 use crate::root::data_key::RootDataKey;
 use crate::root::forecast::{Alert, Forecast, last_issuer_expiries, log_alert};
@@ -374,16 +375,12 @@ impl OfflineRoot {
         };
         let key = CaKey::create(&KeyPlace::Token(uri.parse()?), key_type)?;
         let key = key.in_token().expect("its place is a token");
-        if self
-            .managers
-            .state
-            .read(|view| certus_ca::root(view, &key.public_key().hash()))
-            .map_err(|error| error.explain())?
-            .is_some()
-        {
+        let state = &self.managers.state;
+        let used = state.read(|view| keys_on_record(view, state.now())).map_err(|error| error.explain())?;
+        if used.contains(&key.public_key().hash()) {
             return Err(Diagnostic::new(
                 error_code::ALREADY_EXISTS,
-                "this key in the PKCS#11 token is or was a root of the cluster",
+                "this key in the PKCS#11 token is or was a root or an intermediate CA of the cluster",
             )
             .hint("choose another `object` in the URI"));
         }

@@ -21,6 +21,8 @@ use crate::output::terminal::Exit;
 
 const FOR_GNUTLS: &str = "GnuTLS applications that trust only the cluster's root refuse the longer chain, \
     until they also trust the external root";
+const FOR_SVIDS: &str = "SPIFFE libraries would refuse a certificate of this chain, so SVIDs leave it out: to accept workloads, \
+    applications need the cluster's own root, or the external chain";
 
 #[derive(Serialize)]
 struct Requested {
@@ -189,10 +191,11 @@ pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Ex
         checked.company.iter().flat_map(|company| certus_pki::chain::signed_root_flaws(&company.path)),
     );
     let has_intermediate = checked.company.as_ref().is_some_and(|company| company.path.len() > 2);
-    let for_gnutls = has_intermediate.then(|| FOR_GNUTLS.to_owned());
+    let mut remarks = Vec::from_iter(has_intermediate.then(|| FOR_GNUTLS.to_owned()));
+    let mut sent = checked.company.iter().flat_map(|company| company.path.iter().rev().skip(1));
+    remarks.extend(sent.any(|ca| !certus_pki::chain::suits_svids(ca)).then(|| FOR_SVIDS.to_owned()));
     if args.dry_run {
-        let next =
-            losses.iter().map(|(what, remedy)| format!("{what}; {remedy}")).chain(for_gnutls).collect();
+        let next = losses.iter().map(|(what, remedy)| format!("{what}; {remedy}")).chain(remarks).collect();
         return report(context, &managers, "checked", checked, args.timeout, next).await;
     }
     // Most companies sign with an intermediate. That alone stops a script only if the cluster knows of other programs.
@@ -228,7 +231,7 @@ pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Ex
     if permitted.any(|subtree| subtree.starts_with("dns:")) {
         next.push("give a permitted --san to each node that GnuTLS applications must accept".to_owned());
     }
-    next.extend(for_gnutls);
+    next.extend(remarks);
     report(context, &managers, "signed", reply, args.timeout, next).await
 }
 

@@ -1,6 +1,6 @@
 //! Stand-ins for devices that people buy. Each is SoftHSM behind a module with the rules of the vendor's documents.
 
-use super::managers::{has_issuers_in, init, issues_to_all, status};
+use super::managers::{has_issuers_in, init, issues_to_all, join, status};
 use super::{SOFTHSM, issues, private_keys, tool, uri, with_tokens};
 use crate::support::harness::{World, preloaded, until};
 
@@ -174,6 +174,17 @@ fn a_cluster_takes_the_keys_of_a_yubikey_in_turn_and_asks_for_the_next() {
         "{issuers}"
     );
     assert_eq!((fault(), private_keys(&world, "one")), ("null".to_owned(), 5));
+
+    // No other CA gets a key that is on record, whatever its purpose.
+    world
+        .line(&format!(
+            "cluster root rotate --data-dir m1 --new-root-key {}",
+            uri("one", "Retired%20Key%204")
+        ))
+        .failed(1, "CT-4101");
+    let _second = join(&world, "m2", &format!("--issuer-key {}", uri("one", "Retired%20Key")));
+    let of_second = || status(&world)["keys"][1]["issuers"].to_string();
+    until("it has the last key", || of_second().contains("Key%205;"), of_second);
 }
 
 #[test]
