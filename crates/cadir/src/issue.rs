@@ -1,5 +1,6 @@
 //! Issues leaves. A transaction signs, records and writes many of them.
 
+mod batches;
 pub(crate) mod csr_names;
 
 use std::path::{Path, PathBuf};
@@ -112,6 +113,9 @@ pub struct MadeLeaf {
     pub has_excluded_name: bool,
 }
 
+/// An issued leaf, or the name of one whose files cannot be written, with the reason.
+pub type LeafOutcome = Result<MadeLeaf, (String, CaDirError)>;
+
 /// The action to take if a leaf's files exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
@@ -124,11 +128,10 @@ pub enum Existing {
 }
 
 impl CaDir {
-    /// Issues leaves in order. A transaction holds some hundreds: those that were committed before a failure
-    /// remain.
+    /// Issues leaves in order.
     ///
     /// # Errors
-    /// With [`Existing::Refuse`], nothing is issued if any file exists. Nothing is issued if a key is compromised.
+    /// Those of [`CaDir::issue_each`], and that of the first leaf whose files cannot be written.
     pub fn issue(
         &mut self,
         signing: &Signing,
@@ -137,6 +140,24 @@ impl CaDir {
         at: UnixTime,
         serial: &mut dyn FnMut() -> Serial,
     ) -> Result<Vec<MadeLeaf>, CaDirError> {
+        self.issue_each(signing, leaves, existing, at, serial)?
+            .into_iter()
+            .map(|one| one.map_err(|(_, error)| error))
+            .collect()
+    }
+
+    /// Issues leaves. One whose files cannot be written fails alone, with its name.
+    ///
+    /// # Errors
+    /// With [`Existing::Refuse`], nothing is issued if any file exists. Nothing is issued if a key is compromised.
+    pub fn issue_each(
+        &mut self,
+        signing: &Signing,
+        leaves: Vec<NewLeaf>,
+        existing: Existing,
+        at: UnixTime,
+        serial: &mut dyn FnMut() -> Serial,
+    ) -> Result<Vec<LeafOutcome>, CaDirError> {
         let mut wanted = Vec::new();
         for leaf in leaves {
             let files = self.files_of(&leaf)?;
@@ -162,15 +183,15 @@ impl CaDir {
             // Errors are found before the first transaction.
             wanted.iter().try_for_each(|(leaf, _)| issuing.check(leaf, serial()))?;
         }
-        let mut made = Vec::with_capacity(wanted.len());
-        for some in wanted.chunks(PER_CHANGE_MAX) {
-            let mut transaction = Transaction::default();
-            for (leaf, files) in some {
-                made.push(self.issue_one(&mut transaction, &issuing, leaf, files.clone(), serial())?);
-            }
-            self.commit(transaction, at)?;
-        }
-        Ok(made)
+        let outcomes = self.commit_each(&wanted, at, |dir, transaction, some| {
+            some.iter()
+                .map(|(leaf, files)| dir.issue_one(transaction, &issuing, leaf, files.clone(), serial()))
+                .collect()
+        })?;
+        Ok(outcomes
+            .into_iter()
+            .map(|((leaf, _), made)| made.map_err(|error| (recorded_name(leaf), error)))
+            .collect())
     }
 
     /// Issues a leaf without a record, for a CA directory that cannot be changed. The caller has the key, and

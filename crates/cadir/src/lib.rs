@@ -39,7 +39,7 @@ pub use intermediate::{NewIntermediate, Requested};
 pub use inventory::revoke::PlannedRevocation;
 pub use inventory::{CertStatus, Inventory, LatestList};
 pub use issue::csr_names::NameSelection;
-pub use issue::{Existing, LeafKey, MadeLeaf, NewLeaf, Output, Predecessor};
+pub use issue::{Existing, LeafKey, LeafOutcome, MadeLeaf, NewLeaf, Output, Predecessor};
 pub use keys::{Secrets, token_of};
 pub use layout::{ALL_LISTS, LEDGER, Layout, LayoutError, Pair, Role};
 pub use ledger::{BadLine, Issued, Phase, Record, Revoked};

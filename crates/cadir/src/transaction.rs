@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use certus_os::files::former::FormerFile;
 use certus_os::files::replace::secret_mode_after;
+use certus_os::system::pinned_by;
 use certus_pki::Sha256;
 use zeroize::Zeroizing;
 
@@ -101,9 +102,12 @@ impl Transaction {
     pub(crate) fn commit(&self, dir: &Path, ledger: &mut File, disk: &Disk) -> Result<(), CaDirError> {
         for new in &self.files {
             // A directory or a special file: /dev/null, a socket.
-            if new.path.metadata().is_ok_and(|meta| !meta.is_file()) {
-                let error = io::Error::other("its path is not a regular file");
-                return Err(CaDirError::io("write", &new.path, error));
+            let is_special = new.path.metadata().is_ok_and(|meta| !meta.is_file());
+            // Found later, this would leave a new key beside the old certificate.
+            if let Some(why) =
+                if is_special { Some("its path is not a regular file") } else { pinned_by(&new.path) }
+            {
+                return Err(CaDirError::io("write", &new.path, io::Error::other(why)));
             }
         }
         let offset = ledger.metadata().map_err(|error| CaDirError::io("look at", dir, error))?.len();

@@ -3,6 +3,7 @@
 
 mod danger;
 mod legacy;
+mod p521;
 mod plain;
 mod starttls;
 mod target;
@@ -155,7 +156,15 @@ async fn ask(
     let presented =
         verifier.presented.get().map(|chain| Answer { chain: chain.clone(), ..Answer::default() });
     let name = Some(target.server_name.as_str()).filter(|name| name.parse::<std::net::IpAddr>().is_err());
-    let legacy = async { legacy::ask(connect(target, address).await.ok()?, name).await };
+    let legacy = async |oldest| legacy::ask(connect(target, address).await.ok()?, name, oldest).await;
+    let legacy = async {
+        match legacy(false).await {
+            None => legacy(true).await.filter(|answer| {
+                matches!(answer.version, Some(ProtocolVersion::TLSv1_0 | ProtocolVersion::SSLv3))
+            }),
+            answer => answer,
+        }
+    };
     let legacy = tokio::time::timeout(LEGACY_WITHIN, legacy).await.ok().flatten();
     // A server with several certificates may have chosen another for the second attempt.
     legacy
@@ -202,9 +211,10 @@ async fn handshake(
 ) -> Result<Answer, Diagnostic> {
     let address = target.address.as_str();
     let request = Arc::new(CertificateRequest::default());
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    provider.kx_groups.push(&p521::P521);
     let failed = |error: &dyn std::fmt::Display| failed(address, error);
-    let config = ClientConfig::builder_with_provider(provider)
+    let config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .map_err(|error| failed(&error))?
         .dangerous()

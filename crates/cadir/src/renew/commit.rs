@@ -1,7 +1,6 @@
 //! Commits planned renewals, each in one transaction with its revocations.
 
-use std::collections::{HashMap, VecDeque};
-use std::path::PathBuf;
+use std::collections::HashMap;
 
 use certus_pki::{Reason, Serial, UnixTime};
 
@@ -10,9 +9,8 @@ use crate::authority::Signing;
 use crate::dir::CaDir;
 use crate::error::CaDirError;
 use crate::inventory::revoke::record_revocations;
-use crate::issue::{MadeLeaf, PER_CHANGE_MAX};
+use crate::issue::MadeLeaf;
 use crate::ledger::Issued;
-use crate::transaction::{Transaction, has_failed_at_output};
 
 impl CaDir {
     /// Carries out the renewals of a plan, like [`CaDir::issue`]. With `revokes`, the transaction that replaces a certificate
@@ -33,55 +31,27 @@ impl CaDir {
             valid.entry((&leaf.file, &leaf.name)).or_default().push(leaf);
         }
         let renewals = std::mem::take(&mut plan.renewals);
-        let (mut made, mut revoked) = (Vec::with_capacity(renewals.len()), Vec::new());
-        let mut batches = VecDeque::from_iter(renewals.chunks(PER_CHANGE_MAX));
-        while let Some(batch) = batches.pop_front() {
-            let mut transaction = Transaction::default();
-            let mut replaced = Vec::new();
-            for PlannedRenewal { old, .. } in batch.iter().filter(|_| revokes) {
-                let former = valid.get(&(&old.file[..], &old.name[..])).into_iter().flatten().copied();
-                replaced.extend(former.filter(|leaf| !leaf.is_same(old)).chain([old]).cloned());
-            }
+        let replaced_by = |PlannedRenewal { old, .. }: &PlannedRenewal| {
+            let former = valid.get(&(&old.file[..], &old.name[..])).into_iter().flatten().copied();
+            Vec::from_iter(former.filter(|leaf| !leaf.is_same(old)).chain([old]).filter(|_| revokes).cloned())
+        };
+        let outcomes = self.commit_each(&renewals, at, |dir, transaction, some| {
             // These records come first, because the last record of a file describes its certificate.
-            record_revocations(&mut transaction, &inventory, &replaced, Reason::Superseded, at);
-            let mut leaves = Vec::new();
-            for leaf in batch.iter().map(|planned| &planned.renewal.leaf) {
-                leaves.push(self.issue_one(
-                    &mut transaction,
-                    &issuing,
-                    leaf,
-                    self.files_of(leaf)?,
-                    serial(),
-                )?);
+            let replaced = Vec::from_iter(some.iter().flat_map(replaced_by));
+            record_revocations(transaction, &inventory, &replaced, Reason::Superseded, at);
+            let leaves = some.iter().map(|planned| &planned.renewal.leaf);
+            leaves
+                .map(|leaf| dir.issue_one(transaction, &issuing, leaf, dir.files_of(leaf)?, serial()))
+                .collect()
+        })?;
+        let (mut made, mut revoked) = (Vec::new(), Vec::new());
+        for (planned, outcome) in outcomes {
+            if matches!(outcome, Ok(_) | Err(CaDirError::NotReplaced { .. })) {
+                revoked.extend(replaced_by(planned));
             }
-            let not_replaced = match self.commit(transaction, at) {
-                Ok(()) => Vec::new(),
-                Err(CaDirError::NotReplaced { files }) => files,
-                Err(error) if has_failed_at_output(self.path(), &error) => {
-                    match batch {
-                        [only] => plan.skipped.push((only.old.clone(), SkipReason::Unwritten(error))),
-                        _ => batches.extend(batch.chunks(1)),
-                    }
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
-            revoked.extend(replaced);
-            for (planned, leaf) in batch.iter().zip(leaves) {
-                let own = || {
-                    leaf.cert
-                        .iter()
-                        .chain(&leaf.key)
-                        .flat_map(|path| [Some(path.clone()), path.canonicalize().ok()])
-                };
-                let is_own = |(path, _): &&(PathBuf, String)| own().flatten().any(|own| own == *path);
-                match Vec::from_iter(not_replaced.iter().filter(is_own).cloned()) {
-                    files if files.is_empty() => made.push(leaf),
-                    files => plan.skipped.push((
-                        planned.old.clone(),
-                        SkipReason::Unwritten(CaDirError::NotReplaced { files }),
-                    )),
-                }
+            match outcome {
+                Ok(leaf) => made.push(leaf),
+                Err(error) => plan.skipped.push((planned.old.clone(), SkipReason::Unwritten(error))),
             }
         }
         Ok((made, revoked))

@@ -21,6 +21,8 @@ impl AcceptAnyServer {
         // Signatures are not verified, so that servers with keys of unsupported types can answer too.
         let others =
             [SignatureScheme::ED448, SignatureScheme::RSA_PKCS1_SHA1, SignatureScheme::ECDSA_SHA1_Legacy];
+        // RSASSA-PSS with a key of that type (RFC 8446 4.2.3).
+        let others = others.into_iter().chain((0x0809..=0x080b).map(SignatureScheme::from));
         let schemes = provider.signature_verification_algorithms.supported_schemes();
         AcceptAnyServer { schemes: schemes.into_iter().chain(others).collect(), presented: OnceLock::new() }
     }

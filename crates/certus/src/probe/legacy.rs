@@ -40,12 +40,14 @@ const SIGNATURES: [u16; 17] = [
     0x0601, 0x0402, 0x0203, 0x0201,
 ];
 
-/// Returns what the server answers, if that includes a certificate. `name` is for SNI.
+/// Returns what the server answers, if that includes a certificate. `name` is for SNI. The `oldest` hello is of TLS 1.0
+/// without extensions, for servers that hang up on anything newer.
 pub(super) async fn ask(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     name: Option<&str>,
+    oldest: bool,
 ) -> Option<Answer> {
-    stream.write_all(&client_hello(name)).await.ok()?;
+    stream.write_all(&client_hello(name, oldest)).await.ok()?;
     let (mut received, mut found) = (Vec::new(), None);
     // Warnings count too, such as that of an unknown name.
     let mut read = 0;
@@ -76,7 +78,7 @@ async fn record(stream: &mut (impl AsyncRead + Unpin)) -> Option<(u8, Vec<u8>)> 
     Some((kind, content))
 }
 
-fn client_hello(name: Option<&str>) -> Vec<u8> {
+fn client_hello(name: Option<&str>, oldest: bool) -> Vec<u8> {
     let numbers = |all: &[u16]| prefixed(2, &Vec::from_iter(all.iter().flat_map(|one| one.to_be_bytes())));
     let extension = |kind: u8, content: &[u8]| [&[0, kind][..], &prefixed(2, content)].concat();
     let sni =
@@ -89,10 +91,10 @@ fn client_hello(name: Option<&str>) -> Vec<u8> {
         extension(23, &[]),
         extension(13, &numbers(&SIGNATURES)),
     ];
-    // The version, the random bytes, no session, the suites, and no compression.
-    let body =
-        [&[3, 3][..], &[0x5a; 32], &[0], &numbers(&SUITES), &[1, 0], &prefixed(2, &extensions.concat())]
-            .concat();
+    let (version, extensions) =
+        if oldest { ([3, 1], Vec::new()) } else { ([3, 3], prefixed(2, &extensions.concat())) };
+    // The random bytes, no session, the suites, and no compression.
+    let body = [&version[..], &[0x5a; 32], &[0], &numbers(&SUITES), &[1, 0], &extensions].concat();
     [&[HANDSHAKE, 3, 1][..], &prefixed(2, &[&[CLIENT_HELLO][..], &prefixed(3, &body)].concat())].concat()
 }
 

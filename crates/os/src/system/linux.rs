@@ -262,6 +262,22 @@ fn parse_retransmissions(line: &str) -> Option<(u64, u32)> {
     (count > 0).then_some((inode, count))
 }
 
+/// Returns why an existing file cannot be replaced by another, even if its directory is writable.
+pub fn pinned_by(path: &Path) -> Option<&'static str> {
+    use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+    let look = |path: &Path| statx(CWD, path, AtFlags::empty(), StatxFlags::UID | StatxFlags::MODE).ok();
+    let (file, dir) = (look(path)?, look(path.parent()?)?);
+    let is_sticky = dir.stx_mode & 0o1000 != 0;
+    if file.stx_attributes.contains(StatxAttributes::MOUNT_ROOT) {
+        Some("it is a mount point; mount its directory instead")
+    } else if file.stx_attributes.intersects(StatxAttributes::IMMUTABLE | StatxAttributes::APPEND) {
+        Some("it is immutable")
+    } else {
+        (is_sticky && ![0, file.stx_uid, dir.stx_uid].contains(&super::user_id()))
+            .then_some("it is another user's, in a sticky directory")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::{TcpListener, TcpStream};

@@ -157,6 +157,11 @@ pub fn retransmissions() -> HashMap<u64, u32> {
     HashMap::new()
 }
 
+/// Returns `None`: the attempt to replace a file then finds the reason.
+pub fn pinned_by(_path: &Path) -> Option<&'static str> {
+    None
+}
+
 fn needs_linux(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, format!("{what} needs Linux"))
 }

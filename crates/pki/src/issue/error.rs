@@ -21,6 +21,9 @@ pub enum IssueError {
         /// The requested end of validity.
         asked: UnixTime,
     },
+    /// Some applications could not parse a certificate with this name.
+    #[error(transparent)]
+    Unreadable(crate::names::alt_name::AltNameError),
     /// The signing key is not the issuer's.
     #[error("the signing key does not match the CA's certificate")]
     WrongKey {
@@ -113,6 +116,7 @@ impl Explain for IssueError {
             }
             IssueError::Certificate(bad) => bad.explain(),
             IssueError::Signing(failed) => failed.explain(),
+            IssueError::Unreadable(error) => error.explain(),
             IssueError::Subject(bad) => bad.explain(),
             IssueError::Outside(outside) => {
                 Diagnostic::new(error_code::OUTSIDE_CONSTRAINTS, self.to_string())

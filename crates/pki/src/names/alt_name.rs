@@ -126,6 +126,30 @@ impl AltName {
         Ok(AltName::Uri(text.to_owned()))
     }
 
+    /// Checks a name before it is signed. Go refuses a whole certificate for one URI that it cannot parse.
+    pub(crate) fn check_readable(&self) -> Result<(), AltNameError> {
+        let AltName::Uri(text) = self else { return Ok(()) };
+        let authority = text
+            .split_once("://")
+            .and_then(|(_, rest)| rest.split(['/', '?', '#']).next())
+            .unwrap_or_default();
+        let address = authority.rsplit('@').next().unwrap_or_default();
+        let (host, port) =
+            address.rsplit_once(':').filter(|(_, port)| !port.contains(']')).unwrap_or((address, ""));
+        let is_host = match host.strip_prefix('[') {
+            Some(rest) => rest.strip_suffix(']').is_some_and(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok()),
+            None => host.split('.').all(|label| !label.is_empty() && !label.contains(['%', ':', '[', ']'])),
+        };
+        let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+        if is_host && port.bytes().all(|byte| byte.is_ascii_digit()) && text.split('%').skip(1).all(is_escape)
+        {
+            return Ok(());
+        }
+        let expected =
+            "a host without empty labels, a numeric port, and two hexadecimal digits after each `%`";
+        Err(AltNameError { kind: "URI", expected, came: shown(text) })
+    }
+
     pub(crate) fn to_general_name(&self) -> Result<GeneralName, der::Error> {
         Ok(match self {
             AltName::Dns(name) => GeneralName::DnsName(Ia5String::new(name)?),

@@ -122,7 +122,8 @@ impl Subject {
         for relative in self.relatives() {
             let attributes =
                 relative.into_vec().into_iter().filter_map(|one| text::well_formed(one).transpose());
-            let attributes = attributes.collect::<Result<Vec<_>, _>>()?;
+            let mut attributes = attributes.collect::<Result<Vec<_>, _>>()?;
+            attributes.dedup();
             if !attributes.is_empty() {
                 relatives.push(Relative::try_from(attributes).map_err(malformed)?);
             }

@@ -105,8 +105,7 @@ fn a_chain_in_the_wrong_order_is_rejected() {
         refused(&Material::new(Some(pair(&leaf, chain)), vec![Root::from_der(&root.der).unwrap()]))
     };
     let (own, above) = (&leaf.chain_der[0], &leaf.chain_der[1]);
-    // With the issuer first, its key does not match the given one.
-    assert!(matches!(with(&[above.clone(), own.clone()]), MaterialError::WrongKey { .. }));
+    assert!(matches!(with(&[above.clone(), own.clone()]), MaterialError::IsCa { .. }));
     let foreign = root.intermediate("foreign", 0);
     let error = with(&[own.clone(), foreign.der.clone()]);
     let MaterialError::Order { place, expected, came, .. } = &error else { panic!("{error:?}") };

@@ -52,11 +52,11 @@ pub(crate) async fn run(context: &Context, init: CaInit) -> Result<Exit, Diagnos
     note_order(context, init.subject.as_ref());
     let ca_args =
         crate::args::CaSelection { passphrase_file: init.passphrase_file.clone(), ..Default::default() };
-    let mut made = Vec::new();
+    let (mut made, mut failed) = (Vec::new(), Vec::new());
     let mut dir;
     let secrets;
     if init.add_hosts {
-        (dir, made) = add_only(context, &init, &ca_args, &hosts, now)?;
+        (dir, made) = add_only(context, &init, &ca_args, &hosts, now, &mut failed)?;
     } else {
         secrets = Secrets {
             passphrase: init.passphrase_file.as_deref().map(passphrase).transpose()?,
@@ -80,15 +80,17 @@ pub(crate) async fn run(context: &Context, init: CaInit) -> Result<Exit, Diagnos
         note_other_key_type(context, &init, &made);
         let signing = dir.signing(&secrets, now).map_err(|error| error.explain())?;
         let existing = if init.force { Existing::Replace } else { Existing::Refuse };
-        let issued =
-            dir.issue(&signing, leaves, existing, now, &mut serials()).map_err(|error| error.explain())?;
-        note_limits(context, &issued);
+        let issued = issue(context, &mut dir, &signing, leaves, existing, now, &mut failed)?;
         made.extend(issued.iter().map(|leaf| created_leaf(leaf, &dir, &init.output_dir)));
         if dev_note {
             context.terminal.note("for development only: anyone with these files can impersonate every host");
         }
     }
-    let skipped = skipped(&hosts, &made, init.add_hosts);
+    if made.is_empty() && !failed.is_empty() {
+        return Ok(Exit::Failed);
+    }
+    let mut skipped = skipped(&hosts, &made, init.add_hosts);
+    skipped.retain(|host| !failed.contains(host));
     existing_hosts::note_unusable(context, &init, &skipped, &dir, now);
     let outdated = existing_hosts::outdated(&hosts, &skipped, &dir);
     let next = if made.is_empty() { Vec::new() } else { steps::of(&init, &dir, &made) };
@@ -106,7 +108,7 @@ pub(crate) async fn run(context: &Context, init: CaInit) -> Result<Exit, Diagnos
     // A step may have several lines, and the terminal would escape the line breaks of such a value.
     let next = if context.terminal.json() { report.next } else { Vec::new() };
     context.terminal.report(&Report { next, ..report }, || text);
-    Ok(Exit::Done)
+    Ok(if failed.is_empty() { Exit::Done } else { Exit::Failed })
 }
 
 /// Refuses options that contradict each other.
@@ -253,6 +255,7 @@ fn add_only(
     ca_args: &crate::args::CaSelection,
     hosts: &[Host],
     now: UnixTime,
+    failed: &mut Vec<String>,
 ) -> Result<(CaDir, Vec<CreatedCertificate>), Diagnostic> {
     let ca_args = crate::args::CaSelection { ca: Some(init.output_dir.clone()), ..ca_args.clone() };
     let (mut dir, signing) = ca_dir::open_to_sign(context, &ca_args, None, now)?;
@@ -260,11 +263,35 @@ fn add_only(
     // The client certificate was created with the first hosts.
     wanted.retain(|leaf| leaf.role == Role::Server);
     let existing = if init.force { Existing::Replace } else { Existing::Skip };
-    let issued =
-        dir.issue(&signing, wanted, existing, now, &mut serials()).map_err(|error| error.explain())?;
-    note_limits(context, &issued);
+    let issued = issue(context, &mut dir, &signing, wanted, existing, now, failed)?;
     let made = issued.iter().map(|leaf| created_leaf(leaf, &dir, &init.output_dir)).collect();
     Ok((dir, made))
+}
+
+/// Issues the leaves. Prints the error of each whose files cannot be written, and adds its name to `failed`.
+fn issue(
+    context: &Context,
+    dir: &mut CaDir,
+    signing: &certus_cadir::Signing,
+    leaves: Vec<NewLeaf>,
+    existing: Existing,
+    now: UnixTime,
+    failed: &mut Vec<String>,
+) -> Result<Vec<certus_cadir::MadeLeaf>, Diagnostic> {
+    let mut issued = Vec::new();
+    for outcome in
+        dir.issue_each(signing, leaves, existing, now, &mut serials()).map_err(|error| error.explain())?
+    {
+        match outcome {
+            Ok(leaf) => issued.push(leaf),
+            Err((name, error)) => {
+                context.terminal.error(&error.explain().fact("not made", &name));
+                failed.push(name);
+            }
+        }
+    }
+    note_limits(context, &issued);
+    Ok(issued)
 }
 
 fn leaves(init: &CaInit, hosts: &[Host], ca_key_type: KeyType) -> Result<Vec<NewLeaf>, Diagnostic> {

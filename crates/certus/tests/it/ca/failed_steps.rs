@@ -151,3 +151,35 @@ fn a_mount_may_deny_or_ignore_modes() {
     world.write_secret("pass", "a long passphrase");
     world.shell(&format!("{ignored} ca init -o two --passphrase-file pass")).ok();
 }
+
+#[test]
+fn a_host_that_cannot_be_written_fails_alone() {
+    let world = World::new();
+    world.line("tls init -o certs --hosts h1").ok();
+    world.write("certs/h3", "in the way");
+    let said = world.line("tls init -o certs --add-hosts --hosts h2,h3,h4").failed(1, "CT-3101");
+    assert!(said.stderr.contains("h3") && !said.stdout.contains("h3"), "{}{}", said.stdout, said.stderr);
+    assert!(["h2", "h4"].iter().all(|host| world.path(&format!("certs/{host}/server.crt")).exists()));
+}
+
+#[test]
+fn a_mounted_certificate_keeps_its_key() {
+    let world = World::new();
+    project(&world);
+    let mounted = |command: &str| {
+        world.shell(&format!(
+            "unshare --mount sh -c 'mount --bind project/tls/a.crt project/tls/a.crt && {command}'"
+        ))
+    };
+    if mounted("cp project/tls/a.key before.key").code != 0 {
+        return test_requirements::skipped("no mount namespace can be made");
+    }
+    let said = mounted(&format!("{} cert renew --all --ca project/pki", env!("CARGO_BIN_EXE_certus")));
+    assert!(
+        said.code == 3 && said.stdout.contains("mount point") && said.stdout.contains("b.crt"),
+        "{}{}",
+        said.stdout,
+        said.stderr
+    );
+    world.shell("cmp before.key project/tls/a.key").ok();
+}

@@ -32,6 +32,7 @@ fn the_certificates_are_read_however_old_the_tls_is_and_however_the_handshake_en
         ("-tls1 -cipher AES128-SHA@SECLEVEL=0 -Verify 1 -CAfile pki/ca.crt", "TLS 1.0", 1),
         ("-tls1_1 -cipher ALL@SECLEVEL=0 -max_send_frag 512", "TLS 1.1", 0),
         ("-tls1_2 -Verify 1 -CAfile pki/ca.crt", "TLS 1.2", 1),
+        ("-tls1_3 -groups P-521", "TLS 1.3", 0),
         ("-tls1_3 -Verify 1 -CAfile pki/ca.crt", "TLS 1.3", 1),
     ] {
         let address = format!("127.0.0.1:{}", port());

@@ -53,3 +53,19 @@ fn a_wrongly_encoded_subject_is_signed_in_a_form_that_others_read() {
     }
     world.line(&format!("cert issue --role client --subject {subject} --ca pki")).failed(1, "CT-1205");
 }
+
+#[test]
+fn a_uri_that_go_cannot_parse_is_not_signed() {
+    let world = World::new();
+    world.line("ca init --preset mesh -o pki").ok();
+    let issue =
+        |uri| world.line(&format!("cert issue --role client ann --ca pki --force --san uri:{uri}")).code;
+    for uri in
+        ["spiffe://a..test/x", "https://a.test./", "https://a.test/%zz", "https://a.test:x/", "https://[zz/"]
+    {
+        assert_ne!(issue(uri), 0, "{uri}");
+    }
+    for uri in ["spiffe://a.test/x", "https://u:p@a.test:8443/%20?q#f", "https://[::1]/", "https://[::1]:1"] {
+        assert_eq!(issue(uri), 0, "{uri}");
+    }
+}

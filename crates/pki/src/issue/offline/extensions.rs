@@ -98,6 +98,7 @@ fn add_names(list: &mut Vec<Extension>, names: &Names, subject: &Subject) -> Res
     if names.is_empty() {
         return Ok(());
     }
+    names.iter().try_for_each(AltName::check_readable).map_err(IssueError::Unreadable)?;
     let names = names.iter().map(AltName::to_general_name).collect::<Result<Vec<_>, _>>();
     // RFC 5280 4.2.1.6: critical if the subject is empty.
     add(list, subject.is_empty(), &SubjectAltName(names.map_err(encoding)?))

@@ -58,6 +58,7 @@ fn a_value_that_does_not_fit_its_type_is_encoded_again_or_refused() {
         ("CN=#0c03610062", None),
         ("CN=#0c01ff", None),
         ("CN=#020101", None),
+        ("1.2.4294967295=a", None),
         ("C=#1303555341", None),
     ] {
         let expected = expected.map(|text| text.parse::<Subject>().unwrap());

@@ -177,6 +177,9 @@ pub(super) fn well_formed(
         .iter()
         .find(|(_, known, ..)| *known == oid)
         .map_or_else(|| oid.to_string(), |(name, ..)| (*name).to_owned());
+    if oid.arcs().any(|arc| i32::try_from(arc).is_err()) {
+        return Err(SubjectError::Type { came: name });
+    }
     // Devices put UTF-8 into types that are for ASCII.
     let as_utf8 = || {
         String::from_utf8(bytes.to_vec())

@@ -92,7 +92,7 @@ pub(super) const REFUSED: &[(&str, Change)] = &[
         |c| c.leaf.set_critical("1.3.6.1.4.1.11129.2.4.3", tlv(5, &[])),
     ),
     (
-        "RFC 5280 5.2.5 | list | issuing distribution point | none: Certus does not process partial lists",
+        "RFC 5280 5.2.5 | list | issuing distribution point | one that covers the certificate, for all reasons",
         |c| c.list.set(IDP, point(URL, &[])),
     ),
 ];
