@@ -115,8 +115,8 @@ impl CaDir {
             return Err(RenewalError::Pkcs12);
         }
         let cert = self.file(&old.file);
-        let (current, predecessor) =
-            cert.exists().then(|| self.read_predecessor(&cert, old)).transpose()?.unzip();
+        let exists = cert.try_exists().map_err(|_| RenewalError::Unreadable)?;
+        let (current, predecessor) = exists.then(|| self.read_predecessor(&cert, old)).transpose()?.unzip();
         if !cert.parent().is_some_and(|dir| dir.starts_with(self.path()) || dir.is_dir()) {
             return Err(RenewalError::NoDirectory);
         }
@@ -232,7 +232,10 @@ fn own_key(cert: &Path, current: &Certificate) -> (Option<String>, Option<&'stat
     let mut why = "its private key is not beside it";
     for key in other_tools::key_names(&name).into_iter().map(|key| dir.join(key)).filter(|key| key.is_file())
     {
-        let Ok(bytes) = read_bytes(&key) else { continue };
+        let Ok(bytes) = read_bytes(&key) else {
+            why = "its key cannot be read";
+            continue;
+        };
         if is_encrypted(&bytes) {
             why = "its key is encrypted";
             continue;

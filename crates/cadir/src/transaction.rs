@@ -117,12 +117,14 @@ impl Transaction {
             gone: self.gone.clone(),
             lines: self.records.iter().map(Record::line).collect(),
         };
-        self.prepare(dir, &plan, disk).inspect_err(|_| plan.undo(dir, ledger, disk))?;
+        let mut new_dirs = plan.dirs();
+        new_dirs.retain(|dir| matches!(dir.try_exists(), Ok(false)));
+        self.prepare(dir, &plan, disk).inspect_err(|_| plan.undo(dir, &new_dirs, ledger, disk))?;
         match plan.complete(dir, ledger, disk, |_| true) {
             Err(_) if plan.has_replaced_a_file() => {
                 plan.complete(dir, ledger, disk, |path| is_of_ca(dir, path))
             }
-            done => done.inspect_err(|_| plan.undo(dir, ledger, disk)),
+            done => done.inspect_err(|_| plan.undo(dir, &new_dirs, ledger, disk)),
         }
     }
 
@@ -261,7 +263,7 @@ impl Plan {
 
     /// Undoes a transaction that failed before any file was renamed. What the disk does not allow now is
     /// undone when the directory is opened next.
-    fn undo(&self, dir: &Path, ledger: &File, disk: &Disk) {
+    fn undo(&self, dir: &Path, new_dirs: &[&Path], ledger: &File, disk: &Disk) {
         let undo = || {
             // This order matters: as long as the pending file exists, the transaction would be completed.
             if ledger.metadata()?.len() > self.offset {
@@ -271,10 +273,8 @@ impl Plan {
                 // As a draft, it still names the temporary files.
                 disk.rename(&dir.join(PENDING), &draft_path(dir))?;
             }
-            for path in &self.put {
-                // A directory that was made for this transaction is empty then.
-                let _ = disk.remove(&temporary_path(path)).and_then(|()| disk.remove_dir(parent(path)));
-            }
+            self.put.iter().for_each(|path| drop(disk.remove(&temporary_path(path))));
+            new_dirs.iter().for_each(|dir| drop(disk.remove_dir(dir)));
             disk.remove(&draft_path(dir))
         };
         let _: io::Result<()> = undo();

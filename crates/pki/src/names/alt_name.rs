@@ -133,7 +133,7 @@ impl AltName {
             .split_once("://")
             .and_then(|(_, rest)| rest.split(['/', '?', '#']).next())
             .unwrap_or_default();
-        let address = authority.rsplit('@').next().unwrap_or_default();
+        let (user, address) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (host, port) =
             address.rsplit_once(':').filter(|(_, port)| !port.contains(']')).unwrap_or((address, ""));
         let is_host = match host.strip_prefix('[') {
@@ -141,12 +141,14 @@ impl AltName {
             None => host.split('.').all(|label| !label.is_empty() && !label.contains(['%', ':', '[', ']'])),
         };
         let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-        if is_host && port.bytes().all(|byte| byte.is_ascii_digit()) && text.split('%').skip(1).all(is_escape)
+        if is_host
+            && !user.contains(['[', ']'])
+            && port.bytes().all(|byte| byte.is_ascii_digit())
+            && text.split('%').skip(1).all(is_escape)
         {
             return Ok(());
         }
-        let expected =
-            "a host without empty labels, a numeric port, and two hexadecimal digits after each `%`";
+        let expected = "a host without empty labels, a numeric port, brackets only around an IPv6 address, and two hexadecimal digits after each `%`";
         Err(AltNameError { kind: "URI", expected, came: shown(text) })
     }
 

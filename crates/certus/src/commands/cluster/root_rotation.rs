@@ -85,6 +85,11 @@ pub(crate) async fn run(context: &Context, rotate: RotateRoot) -> Result<Exit, D
         require_root_in_files(&managers, rotate.root_key.as_deref()).await?;
     }
     if rotate.dry_run {
+        if token.is_some() {
+            context
+                .terminal
+                .note("a dry run does not open the PKCS#11 token, so the new root's key is not checked");
+        }
         // A dry run does not read the key. A placeholder tells the manager that there will be a cross-certificate.
         request.cross = rotate.root_key.iter().map(|_| 0).collect();
         return effects::dry_run(context, &managers, Kind::RotateRoot(request)).await;

@@ -1,5 +1,7 @@
 //! Each file operation of each writing command fails in turn, and the CA goes on working.
 
+use std::os::unix::fs::MetadataExt;
+
 use test_requirements::has_program;
 
 use crate::support::harness::{World, preloaded};
@@ -157,8 +159,11 @@ fn a_host_that_cannot_be_written_fails_alone() {
     let world = World::new();
     world.line("tls init -o certs --hosts h1").ok();
     world.write("certs/h3", "in the way");
+    // Undoing the batch leaves a directory that the user has made.
+    world.shell("mkdir -m 751 certs/h2").ok();
     let said = world.line("tls init -o certs --add-hosts --hosts h2,h3,h4").failed(1, "CT-3101");
     assert!(said.stderr.contains("h3") && !said.stdout.contains("h3"), "{}{}", said.stdout, said.stderr);
+    assert_eq!(std::fs::metadata(world.path("certs/h2")).unwrap().mode() & 0o777, 0o751);
     assert!(["h2", "h4"].iter().all(|host| world.path(&format!("certs/{host}/server.crt")).exists()));
 }
 

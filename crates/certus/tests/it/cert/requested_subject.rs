@@ -60,9 +60,14 @@ fn a_uri_that_go_cannot_parse_is_not_signed() {
     world.line("ca init --preset mesh -o pki").ok();
     let issue =
         |uri| world.line(&format!("cert issue --role client ann --ca pki --force --san uri:{uri}")).code;
-    for uri in
-        ["spiffe://a..test/x", "https://a.test./", "https://a.test/%zz", "https://a.test:x/", "https://[zz/"]
-    {
+    for uri in [
+        "spiffe://a..test/x",
+        "https://a.test./",
+        "https://a.test/%zz",
+        "https://a.test:x/",
+        "https://[zz/",
+        "https://u[@a.test/",
+    ] {
         assert_ne!(issue(uri), 0, "{uri}");
     }
     for uri in ["spiffe://a.test/x", "https://u:p@a.test:8443/%20?q#f", "https://[::1]/", "https://[::1]:1"] {
