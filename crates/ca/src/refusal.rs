@@ -427,6 +427,8 @@ impl Explain for Refusal {
     }
 }
 
+certus_pki::into_diagnostic!(Refusal);
+
 impl Refusal {
     /// Explains refusals caused by managers or operators.
     fn explain_rest(&self, new: Diagnostic) -> Diagnostic {

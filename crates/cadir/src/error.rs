@@ -242,3 +242,5 @@ impl Explain for CaDirError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(CaDirError);

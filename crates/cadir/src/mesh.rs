@@ -50,13 +50,12 @@ fn derive_ca(key: &dyn Signer) -> Result<Issuer, Diagnostic> {
     }
     let hash = key.public_key().hash();
     let digits: String = hash.to_string().chars().take(8).collect();
-    let subject =
-        Subject::common_name(&format!("Certus mesh CA {digits}")).map_err(|error| error.explain())?;
+    let subject = Subject::common_name(&format!("Certus mesh CA {digits}"))?;
     let validity = Validity { not_before: CA_NOT_BEFORE, not_after: CA_NOT_AFTER };
     let mut serial = [0; 16];
     serial.copy_from_slice(&hash.as_bytes()[..16]);
     let plan = AuthorityPlan::new(subject, Some(0), validity);
-    Issuer::new_root(&plan, Serial::from_random(serial), key).map_err(|error| error.explain())
+    Issuer::new_root(&plan, Serial::from_random(serial), key).map_err(Diagnostic::from)
 }
 
 /// Returns the CA's own certificate: the one with `key` among some PEM certificates.
@@ -67,7 +66,7 @@ pub fn own(certificates: &str, key: &dyn Signer) -> Result<Option<Certificate>, 
     if certificates.is_empty() {
         return Ok(None);
     }
-    let all = Certificate::many_from_pem(certificates).map_err(|error| error.explain())?;
+    let all = Certificate::many_from_pem(certificates)?;
     let first = all[0].key_hash();
     let actual = key.public_key().hash();
     let own = all.into_iter().find(|certificate| certificate.key_hash() == actual);
@@ -87,15 +86,15 @@ pub fn agent(
 ) -> Result<Pems, Diagnostic> {
     let derived = derive_ca(ca_key)?;
     let ca = match own {
-        Some(own) => Issuer::from_der(&own.der).map_err(|error| error.explain())?,
+        Some(own) => Issuer::from_der(&own.der)?,
         None => derived.clone(),
     };
-    let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
-    let subject = Subject::common_name(request.name).map_err(|error| error.explain())?;
-    let names = Names::new(request.names.iter().cloned()).map_err(|error| error.explain())?;
+    let key = PrivateKey::generate(KeyType::P256)?;
+    let subject = Subject::common_name(request.name)?;
+    let names = Names::new(request.names.iter().cloned())?;
     let validity = Validity::starting(now, request.lifetime).capped(&ca);
     let plan = CertPlan::new(subject, names, Usage::ANY, validity);
-    let leaf = ca.sign_cert(&plan, key.public_key(), serial, ca_key).map_err(|error| error.explain())?;
+    let leaf = ca.sign_cert(&plan, key.public_key(), serial, ca_key)?;
     // Trust both names of the CA, because agents that compare names may have either one.
     let mut trusted = ca.certificate().to_pem();
     if own.is_some() {
@@ -104,7 +103,7 @@ pub fn agent(
     Ok(Pems {
         ca: trusted,
         cert: certus_pki::pem::encode(certus_pki::pem::CERTIFICATE, &leaf),
-        key: key.to_pem().map_err(|error| error.explain())?,
+        key: key.to_pem()?,
     })
 }
 
@@ -116,9 +115,9 @@ const WITH_ISSUERS: &str =
 /// # Errors
 /// A text cannot be parsed, the key does not match, or the chain is not valid at `now`.
 pub fn check(pems: &Pems, now: UnixTime) -> Result<(), Diagnostic> {
-    let chain = certus_pki::Certificate::many_from_pem(&pems.cert).map_err(|error| error.explain())?;
-    let roots = certus_pki::Certificate::many_from_pem(&pems.ca).map_err(|error| error.explain())?;
-    let key = PrivateKey::from_pem(&pems.key).map_err(|error| error.explain())?;
+    let chain = certus_pki::Certificate::many_from_pem(&pems.cert)?;
+    let roots = certus_pki::Certificate::many_from_pem(&pems.ca)?;
+    let key = PrivateKey::from_pem(&pems.key)?;
     certus_pki::chain::validate(&chain, &key, &roots, now).map(drop).map_err(|error| {
         let diagnostic = error.explain();
         // The general hint for chains names options that this command does not have.

@@ -104,7 +104,7 @@ impl Home {
         if self.clusters_file().exists() {
             restore_modes(&self.dir, &[CERTS, CLUSTERS]);
         }
-        self.identity_dir().load().map_err(|error| error.explain())
+        self.identity_dir().load().map_err(Diagnostic::from)
     }
 
     /// Reads this user's identity, or returns an error.
@@ -146,14 +146,14 @@ impl Home {
     /// Waits until no other command of this user obtains an identity. Dropping the file ends the lock.
     pub fn lock_identity(&self) -> Result<File, Diagnostic> {
         let dir = self.dir.join(CERTS);
-        make_dir(&dir).map_err(|error| error.explain())?;
+        make_dir(&dir)?;
         let locked = File::open(&dir).and_then(|file| file.lock().map(|()| file));
         locked.map_err(|error| FileError::io("lock", &dir, error).explain())
     }
 
     /// Stores the operator's identity and the cluster.
     pub fn keep(&self, fresh: &NewCredentials<'_>, known: KnownCluster) -> Result<(), Diagnostic> {
-        self.identity_dir().store(fresh).map_err(|error| error.explain())?;
+        self.identity_dir().store(fresh)?;
         let _ = std::fs::remove_file(self.dir.join(RULE_LOGIN));
         self.remember(known)
     }

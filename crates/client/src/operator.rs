@@ -86,8 +86,7 @@ impl ManagerClient {
             return Err(Diagnostic::new(error_code::USAGE, message)
                 .hint("add --manager HOST:PORT, or set CERTUS_MANAGER"));
         }
-        let identity =
-            certus_tls::Identity::new(&stored.key, stored.chain).map_err(|error| error.explain())?;
+        let identity = certus_tls::Identity::new(&stored.key, stored.chain)?;
         let snapshot = certus_tls::Snapshot::new(Some(Arc::new(identity)), Arc::new(stored.bundle));
         let publisher = certus_tls::Publisher::new(snapshot, system_clock());
         let credentials = publisher.credentials();
@@ -174,7 +173,7 @@ impl ManagerClient {
     pub async fn bundle(&self) -> CallResult<Bundle> {
         let bundle =
             self.explain_result(self.api.cluster(async |mut c| c.bundle(v1::BundleRequest {}).await).await)?;
-        let bundle = certus_wire::bundle_from_wire(&bundle).map_err(|error| error.explain())?;
+        let bundle = certus_wire::bundle_from_wire(&bundle)?;
         let current = self.credentials.current();
         let issuer = self.api.manager_issuer();
         let now = system_clock()();

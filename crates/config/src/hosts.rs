@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use certus_pki::{AltName, Diagnostic, Explain, Names, error_code};
+use certus_pki::{AltName, Diagnostic, Names, error_code};
 
 mod table;
 mod yaml;
@@ -33,7 +33,7 @@ impl Host {
     }
 
     fn of<'a>(name: &str, others: impl Iterator<Item = &'a str>) -> Result<Host, Diagnostic> {
-        let parse = |text: &str| text.trim().parse::<AltName>().map_err(|error| error.explain());
+        let parse = |text: &str| text.trim().parse::<AltName>().map_err(Diagnostic::from);
         let own = parse(name).map_err(|error| match name.rsplit('.').next() {
             // RFC 1123 2.1: a name whose last label is a number is parsed as an address.
             Some(last) if !last.is_empty() && last.bytes().all(|byte| byte.is_ascii_digit()) => {
@@ -50,7 +50,7 @@ impl Host {
             return Err(error.compared("a DNS name or an address", own.kind()));
         }
         let all = std::iter::once(Ok(own.clone())).chain(others.map(parse));
-        let names = Names::new(all.collect::<Result<Vec<_>, _>>()?).map_err(|error| error.explain())?;
+        let names = Names::new(all.collect::<Result<Vec<_>, _>>()?)?;
         Ok(Host { name: own.value(), names })
     }
 }

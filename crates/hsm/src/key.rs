@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use certus_pki::key::SigningError;
-use certus_pki::{Diagnostic, Explain, KeyType, PrivateKey, PublicKey, Sha256, Signer, error_code, pem};
+use certus_pki::{Diagnostic, KeyType, PrivateKey, PublicKey, Sha256, Signer, error_code, pem};
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
@@ -73,7 +73,7 @@ impl CaKey {
     pub fn create(place: &KeyPlace, key_type: KeyType) -> Result<CaKey, Diagnostic> {
         let uri = match place {
             KeyPlace::File => {
-                return PrivateKey::generate(key_type).map(CaKey::Memory).map_err(|error| error.explain());
+                return PrivateKey::generate(key_type).map(CaKey::Memory).map_err(Diagnostic::from);
             }
             KeyPlace::Token(uri) => uri.clone(),
             KeyPlace::Beside(uri) => uri.sibling(random_number()?),
@@ -132,7 +132,7 @@ impl CaKey {
                     public.ok_or_else(|| unusable("the reference to a key has no public key"))?,
                 )))
             }
-            false => PrivateKey::from_pkcs8_der(document).map(CaKey::Memory).map_err(|error| error.explain()),
+            false => PrivateKey::from_pkcs8_der(document).map(CaKey::Memory).map_err(Diagnostic::from),
         }
     }
 
@@ -142,7 +142,7 @@ impl CaKey {
     /// The key cannot be encoded.
     pub fn to_document(&self) -> Result<Zeroizing<Vec<u8>>, Diagnostic> {
         match self {
-            CaKey::Memory(key) => key.to_pkcs8_der().map_err(|error| error.explain()),
+            CaKey::Memory(key) => key.to_pkcs8_der().map_err(Diagnostic::from),
             CaKey::Token(key) => Ok(Zeroizing::new(key.keep().into_bytes())),
         }
     }
@@ -212,7 +212,7 @@ impl TokenKey {
     /// # Errors
     /// The token imports no keys, or has another key with this URI.
     pub fn import(uri: &KeyUri, key: &PrivateKey) -> Result<TokenKey, Diagnostic> {
-        let document = key.to_pkcs8_der().map_err(|error| error.explain())?;
+        let document = key.to_pkcs8_der()?;
         let public = key.public_key().clone();
         let stored = TokenKey::open_or(uri, move |token, uri| token.import(uri, &document, &public))?;
         if stored.public != *key.public_key() {
@@ -434,7 +434,7 @@ fn split_reference(text: &str) -> Result<(KeyUri, Option<PublicKey>), Diagnostic
     let (uri, rest) = text.split_once('\n').unwrap_or((text, ""));
     let public =
         pem::decode(rest).unwrap_or_default().first().map(|block| PublicKey::from_spki_der(&block.der));
-    Ok((uri.parse()?, public.transpose().map_err(|error| error.explain())?))
+    Ok((uri.parse()?, public.transpose()?))
 }
 
 fn in_token<T: Send + 'static>(

@@ -92,7 +92,7 @@ impl<'a> Admission<'a> {
 
     async fn update(&mut self, manager: &Manager) -> Result<Updated, Diagnostic> {
         let name = &self.options.join_secret;
-        let secret = self.client.secret(name).await.map_err(|error| error.explain())?;
+        let secret = self.client.secret(name).await?;
         let root = join_secret::root(&secret);
         if let Some(root) = &root
             && !manager.knows_root(root)?
@@ -124,7 +124,7 @@ impl<'a> Admission<'a> {
         }
         // The precondition keeps this manager from overwriting a cluster that another pod has just published.
         let version = root.is_none().then_some(secret.version.as_str());
-        self.client.change_secret(name, &changes, version).await.map_err(|error| error.explain())?;
+        self.client.change_secret(name, &changes, version).await?;
         // A later request from the same pod gets a new token.
         answered.into_iter().for_each(|requester| self.offered.forget(requester));
         Ok(updated)

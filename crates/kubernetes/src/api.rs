@@ -386,6 +386,8 @@ impl Explain for KubernetesError {
     }
 }
 
+certus_pki::into_diagnostic!(KubernetesError);
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -106,9 +106,9 @@ impl<'a> PodSigner<'a> {
     async fn watch(&self, answers: &mut FailedAnswers) -> Result<(), Diagnostic> {
         let FailedAnswers { unwritten, refused } = answers;
         refused.retain(|_, at| at.elapsed() < REFUSED_PAUSE);
-        let mut requests = self.client.pod_requests(self.name).await.map_err(|error| error.explain())?;
+        let mut requests = self.client.pod_requests(self.name).await?;
         self.manager.prepare_for_pods().await?;
-        while let Some(request) = requests.next().await.map_err(|error| error.explain())? {
+        while let Some(request) = requests.next().await? {
             if refused.contains_key(&request.uid) || refused.len() >= REFUSED_MAX {
                 continue;
             }

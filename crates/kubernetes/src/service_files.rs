@@ -9,7 +9,7 @@ use certus_os::files::generations::{Generations, NewFile};
 use certus_pki::defaults::BACKDATE;
 use certus_pki::renewal::overdue_at;
 use certus_pki::{
-    AltName, Certificate, Diagnostic, Explain, Lifetime, Names, PrivateKey, Serial, Signer, Subject, UnixTime,
+    AltName, Certificate, Diagnostic, Lifetime, Names, PrivateKey, Serial, Signer, Subject, UnixTime,
 };
 
 use self::jwt::Jwt;
@@ -102,10 +102,10 @@ impl ServiceFiles {
         now: UnixTime,
         serials: &mut impl FnMut() -> Serial,
     ) -> Result<Updated, Diagnostic> {
-        let key = PrivateKey::generate(signing.key_type()).map_err(|error| error.explain())?;
+        let key = PrivateKey::generate(signing.key_type())?;
         let leaf = NewLeaf {
             role: Role::Agent,
-            subject: Subject::of_holder(&spec.common_name, &spec.names).map_err(|error| error.explain())?,
+            subject: Subject::of_holder(&spec.common_name, &spec.names)?,
             names: spec.names.clone(),
             lifetime: spec.lifetime.unwrap_or(dir.layout().leaf_lifetime()),
             key: LeafKey::Theirs(key.public_key().clone()),
@@ -119,11 +119,11 @@ impl ServiceFiles {
             }
             false => dir.issue_unrecorded(signing, &leaf, now, serials()),
         };
-        let mut issued = issued.map_err(|error| error.explain())?;
+        let mut issued = issued?;
         issued.cert = Some(self.out.file(CERTIFICATE));
         issued.key = Some(self.out.file(KEY));
         self.files.push(NewFile::public(CERTIFICATE, issued.chain.clone()));
-        self.files.push(NewFile::secret(KEY, key.to_pem().map_err(|error| error.explain())?));
+        self.files.push(NewFile::secret(KEY, key.to_pem()?));
         self.out.replace(&self.files)?;
         Ok(self.updated(due_at(&issued.certificate), Some(issued)))
     }
@@ -142,7 +142,7 @@ fn roots_pem(dir: &CaDir) -> Result<String, Diagnostic> {
         let is_intermediate = root.issuer_der != root.subject_der && dir.has(ROOTS);
         if is_intermediate { dir.certificates(ROOTS) } else { dir.bundle() }
     };
-    let roots = read().map_err(|error| error.explain())?;
+    let roots = read()?;
     Ok(roots.iter().map(Certificate::to_pem).collect())
 }
 

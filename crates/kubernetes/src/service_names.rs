@@ -1,6 +1,6 @@
 //! Decides the DNS names in the certificate of a Kubernetes Service, for `certus ca init-container`.
 
-use certus_pki::{AltName, Diagnostic, Explain, Names};
+use certus_pki::{AltName, Diagnostic, Names};
 
 /// The default cluster domain.
 const USUAL_DOMAIN: &str = "cluster.local";
@@ -19,7 +19,7 @@ pub fn all(service: &str, namespace: &str, domain: &str, is_headless: bool) -> R
         names.extend([format!("*.{in_cluster}"), format!("*.{complete}")]);
     }
     let names = names.iter().map(|name| AltName::dns(name)).collect::<Result<Vec<_>, _>>();
-    Names::new(names.map_err(|error| error.explain())?).map_err(|error| error.explain())
+    Names::new(names?).map_err(Diagnostic::from)
 }
 
 /// Returns the cluster's domain from resolv.conf(5). Kubelet writes

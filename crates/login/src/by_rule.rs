@@ -4,7 +4,7 @@ use certus_client::api::{ByRule, Joined};
 use certus_client::home::{RuleLogin, host_id};
 use certus_client::operator::{ManagerClient, is_renewal_due};
 use certus_node::{RuleJoin, no_pin};
-use certus_pki::{Diagnostic, Explain, KeyType, Lifetime, PrivateKey, Role, error_code};
+use certus_pki::{Diagnostic, KeyType, Lifetime, PrivateKey, Role, error_code};
 use certus_runtime::clock::system_clock;
 use certus_sources::oidc::OidcSource;
 
@@ -139,7 +139,7 @@ impl Session<'_> {
         let key = match method {
             RuleMethod::Source(_) => self.pending_key(self.home.identity().ok().flatten().as_ref())?,
             // Her token is never repeated, and another login may wait at the same time.
-            RuleMethod::Sso { .. } => PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?,
+            RuleMethod::Sso { .. } => PrivateKey::generate(KeyType::P256)?,
         };
         let join = RuleJoin {
             managers: &target.managers,
@@ -158,15 +158,13 @@ impl Session<'_> {
             Ok(address)
         };
         match method {
-            RuleMethod::Source(source) => {
-                save(join.with_source(source).await.map_err(|error| error.explain())?)
-            }
+            RuleMethod::Source(source) => save(join.with_source(source).await?),
             RuleMethod::Sso { rule, no_browser } => {
                 let tokens = self.ask_person(&join, rule.as_deref(), *no_browser).await?;
                 let _lock = self.home.lock_identity()?;
                 self.check_replaceable(request)?;
                 let rule = ByRule { name: rule.as_deref(), access_token: &tokens.access, tag: &tokens.tag };
-                save(join.with_token(&tokens.id, rule).await.map_err(|error| error.explain())?)
+                save(join.with_token(&tokens.id, rule).await?)
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use certus_client::api::{Joined, join_any};
 use certus_client::files::Stored;
-use certus_pki::{Diagnostic, Explain, JoinToken, NodeId, PrivateKey, Role, SpiffeId, error_code};
+use certus_pki::{Diagnostic, JoinToken, NodeId, PrivateKey, Role, SpiffeId, error_code};
 use certus_runtime::clock::system_clock;
 
 use crate::{ReadToken, Session, default_id, is_expired};
@@ -42,7 +42,7 @@ pub(crate) async fn join(
 ) -> Result<(String, Joined), Diagnostic> {
     let join = async |id: &NodeId| {
         let joined = join_any(managers, token, Role::Client, id, key, &system_clock()).await;
-        joined.map_err(|error| error.explain())
+        joined.map_err(Diagnostic::from)
     };
     let joined = join(id).await;
     match joined.as_ref().err().filter(|_| !is_id_given).and_then(certus_wire::status::admitted_id) {

@@ -11,9 +11,7 @@ use certus_client::files::{NewCredentials, Stored};
 use certus_client::home::{self, Home, KnownCluster};
 use certus_client::operator::ManagerClient;
 use certus_pki::token::Pin;
-use certus_pki::{
-    Diagnostic, Explain, JoinToken, NodeId, PrivateKey, Role, Sha256, Signer, UnixTime, error_code,
-};
+use certus_pki::{Diagnostic, JoinToken, NodeId, PrivateKey, Role, Sha256, Signer, UnixTime, error_code};
 use certus_runtime::clock::system_clock;
 
 pub use by_rule::RuleMethod;
@@ -164,7 +162,7 @@ impl Session<'_> {
             clock: &system_clock(),
         };
         let mut show = |progress| (self.show)(Progress::Approval(progress, key.public_key().hash()));
-        await_approval(&target.managers, &request, &mut show).await.map_err(|error| error.explain())
+        await_approval(&target.managers, &request, &mut show).await.map_err(Diagnostic::from)
     }
 
     /// Returns the same key after an interruption, so that a code or a used token stays valid.
@@ -172,7 +170,7 @@ impl Session<'_> {
         self.home
             .identity_dir()
             .pending_key(current.map(|stored| &stored.leaf.public_key))
-            .map_err(|error| error.explain())
+            .map_err(Diagnostic::from)
     }
 
     /// Saves the identity that the manager at `address` has given this user.

@@ -2,7 +2,7 @@
 
 use certus_client::api::redeem_code;
 use certus_node::RuleJoin;
-use certus_pki::{Diagnostic, Explain, Signer, error_code};
+use certus_pki::{Diagnostic, Signer, error_code};
 use certus_sources::oidc::{Code, OauthError, Provider, ProviderClient, TokenResponse, Tokens};
 use certus_wire::v1;
 
@@ -15,7 +15,7 @@ impl Session<'_> {
         rule: Option<&str>,
         no_browser: bool,
     ) -> Result<Tokens, Diagnostic> {
-        let providers = join.providers().await.map_err(|error| error.explain())?;
+        let providers = join.providers().await?;
         let client = choose(providers, rule)?;
         let provider = Provider::discover(client.clone()).await?;
         let manager = |code| redeem(join, &client, code);

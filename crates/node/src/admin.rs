@@ -365,3 +365,5 @@ impl Explain for AdminError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(AdminError);

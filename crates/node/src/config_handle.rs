@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::error_code;
 use certus_sources::MaterialSpec;
 use certus_tls::Credentials;
@@ -127,7 +127,7 @@ impl ConfigHandle {
         // Reading the candidate's files may take long. No reload and no shutdown waits for it.
         let endpoints = proxy.read().await.live_endpoints();
         drop(proxy);
-        self.shadow(endpoints, &candidate).await.map_err(|error| error.explain())
+        self.shadow(endpoints, &candidate).await.map_err(Diagnostic::from)
     }
 }
 

@@ -340,3 +340,5 @@ impl Explain for JwtRejection {
         }
     }
 }
+
+crate::into_diagnostic!(JwtRejection);

@@ -358,11 +358,15 @@ impl Explain for KeyError {
     }
 }
 
+crate::into_diagnostic!(KeyError);
+
 impl Explain for SigningError {
     fn explain(&self) -> Diagnostic {
         Diagnostic::new(error_code::SIGNING_FAILED, self.to_string())
     }
 }
+
+crate::into_diagnostic!(SigningError);
 
 #[cfg(test)]
 mod tests {

@@ -336,6 +336,8 @@ impl Explain for StorageError {
     }
 }
 
+certus_pki::into_diagnostic!(StorageError);
+
 fn failed(file: &Arc<str>, doing: &'static str, error: impl Into<redb::Error>) -> StorageError {
     match error.into() {
         redb::Error::DatabaseClosed => StorageError::Closed { file: file.clone() },

@@ -47,9 +47,9 @@ pub(crate) async fn admit(
 ) -> Result<(SpiffeId, Vec<Vec<u8>>), Diagnostic> {
     let Application { proof, role, rule, name, public_key, renews } = application;
     let state = &context.state;
-    state.check_clock().map_err(|error| error.explain())?;
+    state.check_clock()?;
     let recorded = renews.map(|(node, _)| state.read(|view| certus_ca::admission(view, node))).transpose();
-    let recorded = recorded.map_err(|error| error.explain())?.flatten().and_then(|admission| admission.rule);
+    let recorded = recorded?.flatten().and_then(|admission| admission.rule);
     let wish =
         Wish { role, rule: rule.as_ref(), id: renews.map(|(node, _)| &node.id), recorded: recorded.as_ref() };
     let judgement = context.admission.judge_for(proof, &wish).await?;
@@ -60,7 +60,7 @@ pub(crate) async fn admit(
         return Err(Refusal::from(RuleRefusal::TokenUsed).explain());
     }
     let shown = Shown::of(context, &judgement, &wish, &request.subject)?;
-    shown.record().await.map_err(|error| error.explain())?;
+    shown.record().await?;
     let mut planned = plan(context, &request).await;
     if matches!(
         &planned,
@@ -75,7 +75,7 @@ pub(crate) async fn admit(
         require_gone(context, &node).await?;
     }
     let chain = context.issuance.by_rule(request, planned_at, plan, &context.identity).await;
-    Ok((node, chain.map_err(|error| error.explain())?))
+    Ok((node, chain?))
 }
 
 /// Takes the steps of [`admit`] for a new node with a new key, and changes nothing.
@@ -84,13 +84,13 @@ pub(crate) async fn test(
     judgement: &Judgement,
     wish: &Wish<'_>,
 ) -> Result<Tested, Diagnostic> {
-    context.state.check_clock().map_err(|error| error.explain())?;
-    let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
+    context.state.check_clock()?;
+    let key = PrivateKey::generate(KeyType::P256)?;
     let request = request_of(context, judgement, wish, Some(&context.identity.id), key.public_key().clone())?;
     let node = &request.node;
     let shown = Shown::of(context, judgement, wish, &request.subject)?;
     // A join records the addresses first, so that its plan finds their blocks.
-    if let Some(block) = shown.block().map_err(|error| error.explain())? {
+    if let Some(block) = shown.block()? {
         return Err(block.refusal().explain());
     }
     let is_used = match plan(context, &request).await {
@@ -133,9 +133,7 @@ fn request_of(
     }
     let times = &claims.registered;
     if let Some(issued_at) = times.issued_at.filter(|_| wish.id.is_none())
-        && state
-            .read(|view| certus_ca::had_expired(view, issued_at, times.expires_at))
-            .map_err(|error| error.explain())?
+        && state.read(|view| certus_ca::had_expired(view, issued_at, times.expires_at))?
     {
         let message = "this JWT expired by the cluster's time, before that time was set back";
         return Err(Diagnostic::new(error_code::TOKEN_EXPIRED, message).hint("use a new JWT"));
@@ -164,7 +162,7 @@ fn has_joined_by_token(context: &ManagerContext, judgement: &Judgement) -> Resul
     let Some(pod) = &judgement.pod else { return Ok(false) };
     let hash = Sha256::of(&[b"certus.v1 service account", &pod.hash.as_bytes()[..]].concat());
     let token = context.state.read(|view| certus_ca::token(view, &TokenId::from(hash)));
-    Ok(token.map_err(|error| error.explain())?.is_some())
+    Ok(token?.is_some())
 }
 
 async fn plan(
@@ -220,11 +218,11 @@ fn explain(context: &ManagerContext, error: &StateError, request: &RuleRequest) 
 
 /// Refuses to replace a worker that is connected: a stolen token must not take the place of its machine or pod.
 async fn require_gone(context: &ManagerContext, node: &SpiffeId) -> Result<(), Diagnostic> {
-    let record = context.state.read(|view| certus_ca::node(view, node)).map_err(|error| error.explain())?;
+    let record = context.state.read(|view| certus_ca::node(view, node))?;
     if record.is_none_or(|record| record.state != NodeState::Active) {
         return Ok(());
     }
-    let (state, hint) = match context.view.is_connected(node).await.map_err(|error| error.explain())? {
+    let (state, hint) = match context.view.is_connected(node).await? {
         Some(false) => return Ok(()),
         Some(true) => (
             "is connected",

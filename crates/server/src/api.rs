@@ -46,6 +46,7 @@ pub(crate) use cluster::Cluster;
 pub(crate) use listen::serve;
 
 use crate::context::ManagerContext;
+use crate::state::replicated_state::StateError;
 use crate::state::requester::Requester;
 
 /// The peer of a connection.
@@ -96,7 +97,7 @@ pub(crate) fn peer_of<T>(request: &Request<T>) -> Result<Arc<PeerIdentity>, Stat
     let caller = request.extensions().get::<Caller>();
     caller.and_then(|caller| caller.peer.clone()).ok_or_else(|| {
         let what = "this call needs a client certificate";
-        refuse(&Diagnostic::new(certus_pki::error_code::NO_CERTIFICATE, what))
+        refuse(Diagnostic::new(certus_pki::error_code::NO_CERTIFICATE, what))
     })
 }
 
@@ -109,7 +110,7 @@ pub(crate) fn caller_of<T>(request: &Request<T>) -> Result<SpiffeId, Status> {
 pub(crate) fn identity_of(peer: &PeerIdentity) -> Result<SpiffeId, Status> {
     peer.peer.identity.clone().ok_or_else(|| {
         let what = "this call needs a certificate with an identity of the cluster";
-        refuse(&Diagnostic::new(certus_pki::error_code::NO_IDENTITY, what))
+        refuse(Diagnostic::new(certus_pki::error_code::NO_IDENTITY, what))
     })
 }
 
@@ -123,17 +124,23 @@ pub(crate) async fn unless_stopping<T>(
 }
 
 fn stopping() -> Status {
-    refuse(&Diagnostic::new(certus_pki::error_code::UNAVAILABLE, "this manager is stopping"))
+    refuse(Diagnostic::new(certus_pki::error_code::UNAVAILABLE, "this manager is stopping"))
 }
 
 /// Converts an error to a gRPC status.
-pub(crate) fn refuse(error: &impl Explain) -> Status {
+pub(crate) fn refuse(error: impl Explain) -> Status {
     certus_wire::status::to_status(&error.explain())
+}
+
+impl From<StateError> for Status {
+    fn from(error: StateError) -> Status {
+        refuse(error)
+    }
 }
 
 /// Returns the error of a later step of a call whose first one is committed. `done` says what that has changed.
 pub(crate) fn after(status: &tonic::Status, done: &str) -> tonic::Status {
-    refuse(&certus_wire::status::from_status(status).after(done, "repeat the command for the rest"))
+    refuse(certus_wire::status::from_status(status).after(done, "repeat the command for the rest"))
 }
 
 /// Returns the refusal of a peer of this `kind` that lacks a feature of the baseline.

@@ -60,7 +60,7 @@ pub(crate) fn login(
     let managers = context.managers.addresses.borrow().clone();
     if let Some(code) = code_of(&request.code) {
         let token = context.state.read(|view| approval(view, &key, &code));
-        match token.map_err(|error| error.explain())? {
+        match token? {
             // A used approval counts too: if the reply to the join was lost, the same join gets the same
             // certificate.
             Some(token) if token.revoked_at.is_none() && now < token.expires_at => {
@@ -75,10 +75,9 @@ pub(crate) fn login(
     }
     let node = SpiffeId { cluster: context.identity.cluster.clone(), role, id: id.clone() };
     let former = former_key(request)?;
-    let read = context
+    let (proof, root) = context
         .state
-        .read(|view| Ok((evaluate_former_key(view, &node, former, now)?, certus_ca::signing_root(view)?)));
-    let (proof, root) = read.map_err(|error| error.explain())?;
+        .read(|view| Ok((evaluate_former_key(view, &node, former, now)?, certus_ca::signing_root(view)?)))?;
     // Change the error code: that of a refused renewal would let a revoked node retry.
     let proof = proof.map_err(|refusal| Diagnostic { code: error_code::REVOKED, ..refusal.explain() })?;
     let root = root.ok_or_else(|| Refusal::NotInitialised.explain())?.key_hash;
@@ -99,7 +98,7 @@ fn former_key(request: &v1::LoginRequest) -> Result<Option<FormerKey>, Diagnosti
     if request.former_csr.is_empty() {
         return Ok(None);
     }
-    let key = certus_wire::csr_of(&request.former_csr).map_err(|error| error.explain())?.public_key.hash();
+    let key = certus_wire::csr_of(&request.former_csr)?.public_key.hash();
     Ok(Some(FormerKey { key, serial: certus_wire::serial(&request.former_serial).ok() }))
 }
 
@@ -162,7 +161,7 @@ pub(crate) async fn waiting_here(context: &ManagerContext) -> Result<Vec<v1::Wai
         }
         Ok(waiting)
     });
-    read.map_err(|error| error.explain())
+    read.map_err(Diagnostic::from)
 }
 
 /// Returns the requests at all managers, oldest first, including recently approved requests. A machine that
@@ -182,7 +181,7 @@ pub(crate) async fn waiting(context: &ManagerContext) -> Result<v1::WaitingList,
         }
         Ok(())
     });
-    read.map_err(|error| error.explain())?;
+    read?;
     Ok(v1::WaitingList { waiting: all, managers_missing })
 }
 
@@ -215,15 +214,14 @@ pub(crate) async fn approve(
     let identity = identity_of(context, &found)?;
     if request.refuse {
         let refuse = LifeCycleCommand::RefuseApproval { node: identity, key: key_of(&found), by: by.clone() };
-        context.state.propose(&refuse.into()).await.map_err(|error| error.explain())?;
+        context.state.propose(&refuse.into()).await?;
         context.approval_queue.refuse(&found.code);
         context.managers.waiting_elsewhere(found.code.clone()).await;
         info!(node, %by, "an operator refused a request");
         return Ok(v1::ApproveReply { node, until: 0 });
     }
     let create = token_for(context, &found, &identity, &request.grant, &by)?;
-    let planned = context.state.plan(|view| certus_ca::plan_token(view, &create)).await;
-    planned.map_err(|error| error.explain())?;
+    context.state.plan(|view| certus_ca::plan_token(view, &create)).await?;
     if create.grant > Grant::Read && request.key_hash.is_empty() {
         let message = format!("the permission level {} requires the key that you saw", create.grant);
         return Err(Diagnostic::new(error_code::USAGE, message).compared("the hash of the key", "none"));
@@ -241,7 +239,7 @@ pub(crate) async fn approve(
         // Another operator approved it first.
         Err(StateError::Refused(Refusal::AlreadyExists { .. })) => {
             let approval = context.state.read(|view| approval(view, &key_of(&found), &found.code));
-            let first = approval.map_err(|error| error.explain())?.map(|approval| approval.by);
+            let first = approval?.map(|approval| approval.by);
             Err(approved_before(&first.map_or_else(|| "another operator".to_owned(), |by| by.to_string())))
         }
         Err(error) => Err(error.explain()),
@@ -290,8 +288,8 @@ fn find(mut waiting: Vec<v1::Waiting>, name: &str) -> Result<v1::Waiting, Diagno
 }
 
 fn identity_of(context: &ManagerContext, waiting: &v1::Waiting) -> Result<SpiffeId, Diagnostic> {
-    let role = parsed("role", &waiting.role).map_err(|error| error.explain())?;
-    let id: NodeId = parsed("id", &waiting.id).map_err(|error| error.explain())?;
+    let role = parsed("role", &waiting.role)?;
+    let id: NodeId = parsed("id", &waiting.id)?;
     Ok(SpiffeId { cluster: context.identity.cluster.clone(), role, id })
 }
 
@@ -316,9 +314,9 @@ fn token_for(
         let holder = certus_ca::node(view, node)?.filter(|_| waiting.known || !is_free);
         Ok((holder, certus_ca::signing_root(view)?))
     });
-    let (holder, root) = read.map_err(|error| error.explain())?;
+    let (holder, root) = read?;
     let blocks = context.state.read(|view| certus_ca::blocks_on(view, node, None));
-    if let Some(block) = blocks.map_err(|error| error.explain())?.first() {
+    if let Some(block) = blocks?.first() {
         return Err(block.refusal().explain());
     }
     if holder.is_some() && !waiting.known {
@@ -326,10 +324,7 @@ fn token_for(
     }
     // She would count as a new admin.
     if let Some(holder) = holder.as_ref().filter(|_| grant == Grant::Admin)
-        && context
-            .state
-            .read(|view| certus_ca::journal::is_unconfirmed(view, holder))
-            .map_err(|error| error.explain())?
+        && context.state.read(|view| certus_ca::journal::is_unconfirmed(view, holder))?
     {
         let refusal = certus_ca::Refusal::from(certus_ca::RuleRefusal::Unconfirmed { admin: node.clone() });
         return Err(refusal.explain().hint(format!(

@@ -128,6 +128,8 @@ impl Explain for StartError {
     }
 }
 
+certus_pki::into_diagnostic!(StartError);
+
 /// Returns the diagnostic for an address that cannot be bound, with `message` and a hint.
 pub(crate) fn cannot_listen(message: String, address: SocketAddr, error: &std::io::Error) -> Diagnostic {
     Diagnostic::new(error_code::LISTEN, message).fact("address", address).fact("because", error).hint(

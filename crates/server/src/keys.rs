@@ -474,5 +474,7 @@ impl Explain for KeysError {
     }
 }
 
+certus_pki::into_diagnostic!(KeysError);
+
 #[cfg(test)]
 mod tests;

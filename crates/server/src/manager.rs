@@ -312,7 +312,7 @@ impl Manager {
         let closed = self.close().await;
         if *self.left.borrow() {
             info!("the manager has left the cluster; it deletes its keys");
-            return self.forget().map_err(|error| error.explain());
+            return self.forget().map_err(Diagnostic::from);
         }
         closed.map_err(|error| {
             Diagnostic::new(error_code::STORE, "could not close the manager's store").fact("because", error)
@@ -424,7 +424,7 @@ fn own_renewal(context: Arc<ManagerContext>) -> axum::Router {
             let context = context.clone();
             async move {
                 let renewed = context.own_certificate.renew_now().await;
-                admin::renewal_answer(renewed.map_err(|failed| failed.explain()))
+                admin::renewal_answer(renewed.map_err(Diagnostic::from))
             }
         }),
     )

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use certus_client::view::alarms::{self, Alarm, Ending, Kind};
 use certus_os::files::replace::Replacement;
-use certus_pki::{Diagnostic, Explain, Sha256, error_code};
+use certus_pki::{Diagnostic, Sha256, error_code};
 use certus_raft::storage::blocking;
 use certus_runtime::metrics::{Metrics, SideTask};
 use certus_sources::https::HttpsClient;
@@ -112,13 +112,13 @@ impl Webhook {
 
     /// Encrypts a target for the log.
     pub(crate) fn seal(&self, target: &Target) -> Result<Vec<u8>, Diagnostic> {
-        let key = self.dir.cluster_key().map_err(|error| error.explain())?;
+        let key = self.dir.cluster_key()?;
         let sealed = key.seal(Purpose::Webhook, &self.managers.own.cluster, &no_key(), &target.reveal());
         sealed.map_err(|error| Diagnostic::new(error_code::SEALED_KEY, error.to_string()))
     }
 
     fn open(&self, sealed: &[u8]) -> Result<Target, Diagnostic> {
-        let key = self.dir.cluster_key().map_err(|error| error.explain())?;
+        let key = self.dir.cluster_key()?;
         let plain = key.open(Purpose::Webhook, &self.managers.own.cluster, &no_key(), sealed);
         Target::from_revealed(
             &plain.map_err(|error| Diagnostic::new(error_code::SEALED_KEY, error.to_string()))?,

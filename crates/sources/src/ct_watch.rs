@@ -134,7 +134,7 @@ impl CtWatch {
     fn write(&self, file: &str, text: &str) -> Result<(), Diagnostic> {
         let dir = self.data_dir.join(DIR);
         let written = make_own_dir(&dir).and_then(|()| data_file::write(&dir.join(file), text.as_bytes()));
-        written.map_err(|error| error.explain())
+        written.map_err(Diagnostic::from)
     }
 
     /// Reads the issuances that were logged for a name since the last search.
@@ -142,7 +142,7 @@ impl CtWatch {
         let name = &watched.name.clone();
         let https = HttpsClient::new(self.spec.ca.as_deref(), self.clock.clone())?;
         let position_file = self.data_dir.join(DIR).join(name);
-        let stored = data_file::read(&position_file).map_err(|error| error.explain())?;
+        let stored = data_file::read(&position_file).map_err(Diagnostic::from)?;
         let mut position = match &stored {
             Some(text) => Position::read(&String::from_utf8_lossy(text)),
             None => Position { last: String::new(), first_since: Some((self.clock)()) },
@@ -246,11 +246,10 @@ impl CtWatch {
         let mut keys = crate::acme::own_keys(&self.data_dir);
         let Some(known) = &self.spec.known else { return Ok(keys) };
         for file in files(known) {
-            let certificates =
-                read_text(&file, Readers::All).map_err(|error| error.explain()).and_then(|text| {
-                    Certificate::many_from_pem(&text)
-                        .map_err(|error| error.explain().fact("file", file.display()))
-                });
+            let certificates = read_text(&file, Readers::All).map_err(Diagnostic::from).and_then(|text| {
+                Certificate::many_from_pem(&text)
+                    .map_err(|error| error.explain().fact("file", file.display()))
+            });
             match certificates {
                 Ok(all) => keys.extend(all.iter().map(|certificate| certificate.key_hash().to_string())),
                 Err(why) if file == *known => return Err(why),

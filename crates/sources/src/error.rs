@@ -221,3 +221,5 @@ impl Explain for SourceError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(SourceError);

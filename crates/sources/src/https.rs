@@ -53,7 +53,7 @@ impl HttpsClient {
     pub fn new(ca: Option<&Path>, clock: Clock) -> Result<HttpsClient, Diagnostic> {
         let roots = match ca {
             Some(path) => {
-                let text = read_text(path, Readers::All).map_err(|error| error.explain())?;
+                let text = read_text(path, Readers::All)?;
                 let read = read_texts(Texts { roots: Some(&text), ..Texts::default() });
                 read.map_err(|error| error.explain().fact("file", path.display()))?.roots().to_vec()
             }
@@ -94,8 +94,7 @@ impl HttpsClient {
         if roots.is_empty() {
             return HttpsClient::new(None, clock);
         }
-        let read =
-            read_texts(Texts { roots: Some(roots), ..Texts::default() }).map_err(|error| error.explain())?;
+        let read = read_texts(Texts { roots: Some(roots), ..Texts::default() })?;
         Ok(HttpsClient {
             roots: credentials_trusting(read.roots().to_vec(), clock),
             allows_local_http: false,

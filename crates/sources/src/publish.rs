@@ -4,7 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Bundle, Epoch, Root, error_code};
 use certus_runtime::metrics::SourceStatus;
 use certus_tls::{
@@ -116,7 +116,7 @@ impl Layer {
         let last = self.publisher.current();
         let revision = self.published().revision + 1;
         let next = self.follow.snapshot(&Materials::by(sources), Some(&last), revision)?;
-        self.publisher.check(&next).map_err(|error| error.explain())
+        self.publisher.check(&next).map_err(Diagnostic::from)
     }
 
     /// Publishes every new generation of `source`.
@@ -150,7 +150,7 @@ impl Layer {
         let last = self.publisher.current();
         let next =
             self.follow.snapshot(&Materials::by(&published.sources), Some(&last), published.revision)?;
-        self.publisher.publish_by(by, next).map_err(|error| error.explain())
+        self.publisher.publish_by(by, next).map_err(Diagnostic::from)
     }
 
     fn published(&self) -> MutexGuard<'_, Published> {
@@ -190,7 +190,7 @@ impl Follow {
     /// # Errors
     /// The first generation is unusable. If a later one is, the old one stays in force (I9).
     pub async fn start(self, source: Source, keys: OwnKeys) -> Result<Following, Diagnostic> {
-        let watch = source.start(keys, self.base.clock().clone()).await.map_err(|error| error.explain())?;
+        let watch = source.start(keys, self.base.clock().clone()).await?;
         let status = watch.status();
         let reload = watch.reload_trigger();
         let layer = self.over(vec![Arc::new(watch)])?;
@@ -240,7 +240,7 @@ impl Follow {
             Some(pair) if last.is_some_and(|last| last.chain() == pair.chain()) => last.cloned(),
             Some(pair) => {
                 let identity = Identity::of_any_authority(pair.key(), pair.chain().to_vec());
-                Some(Arc::new(identity.map_err(|error| error.explain())?))
+                Some(Arc::new(identity?))
             }
             None => base.identity().filter(|_| self.lends_identity).cloned(),
         };

@@ -230,6 +230,8 @@ impl Explain for HandshakeError {
     }
 }
 
+certus_pki::into_diagnostic!(HandshakeError);
+
 /// A failed handshake, before its notes are read.
 pub(crate) enum HandshakeFailure {
     Io(io::Error),

@@ -129,6 +129,8 @@ impl Explain for ProxyUrlError {
     }
 }
 
+certus_pki::into_diagnostic!(ProxyUrlError);
+
 /// Requests a connection to `target` (`host:port`) from the proxy at the other side of `io`. Afterwards `io`
 /// leads to the target.
 ///
@@ -266,6 +268,8 @@ impl Explain for HttpProxyError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(HttpProxyError);
 
 #[cfg(test)]
 mod tests;

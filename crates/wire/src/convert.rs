@@ -49,6 +49,14 @@ impl Explain for Malformed {
     }
 }
 
+certus_pki::into_diagnostic!(Malformed);
+
+impl From<Malformed> for tonic::Status {
+    fn from(error: Malformed) -> tonic::Status {
+        crate::status::to_status(&error.explain())
+    }
+}
+
 /// Parses a text field.
 pub fn parsed<T>(field: &'static str, text: &str) -> Result<T, Malformed>
 where

@@ -2,7 +2,7 @@
 
 use certus_pki::escape::shorten;
 use certus_pki::jwt::JwtKeys;
-use certus_pki::{Diagnostic, Explain, NodeId, Role, San, error_code, pem};
+use certus_pki::{Diagnostic, NodeId, Role, San, error_code, pem};
 
 use super::{claims_in, fill};
 use crate::record::AdmissionRule;
@@ -84,7 +84,7 @@ fn check_issuer(rule: &AdmissionRule) -> Result<(), Diagnostic> {
         return Err(invalid("the audience", "one for an issuer, and none for pods", &rule.audience));
     }
     if let Some(keys) = &rule.keys {
-        JwtKeys::read(keys, None).map_err(|why| why.explain())?;
+        JwtKeys::read(keys, None)?;
     }
     if rule.roots.as_ref().is_some_and(|roots| !roots.contains(pem::CERTIFICATE))
         || rule.roots.iter().chain(&rule.keys).any(|text| text.contains("PRIVATE KEY"))

@@ -153,7 +153,7 @@ impl CaDir {
         now: UnixTime,
     ) -> Result<Vec<(Issued, CertStatus)>, Diagnostic> {
         let found = match in_file {
-            None => inventory.known(object, now).map_err(|error| error.explain())?,
+            None => inventory.known(object, now)?,
             // The named file wins. The ledger has no file for a certificate that is older than it.
             Some((path, issued))
                 if !issued.role.is_ca()

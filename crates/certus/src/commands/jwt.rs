@@ -56,7 +56,7 @@ fn create(context: &Context, create: &JwtCreate) -> Result<Exit, Diagnostic> {
             create.ttl
         ));
     }
-    let token = claims.sign(&JwtSigner::Key(&key)).map_err(|error| error.explain())?;
+    let token = claims.sign(&JwtSigner::Key(&key))?;
     if !crate::input::is_stdio(&create.out) {
         let text = Zeroizing::new(format!("{}\n", *token));
         files::write(context, &create.out, text.as_bytes(), SECRET, create.force)?;

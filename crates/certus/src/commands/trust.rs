@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use certus_os::trust_stores::{self, Root, StoreError, StoreKind, TrustStore};
-use certus_pki::{Certificate, Diagnostic, Explain, NameConstraints, error_code};
+use certus_pki::{Certificate, Diagnostic, NameConstraints, error_code};
 use serde::Serialize;
 
 use crate::args::{CaSelection, TrustArgs, TrustCommand, TrustStoreName};
@@ -181,7 +181,7 @@ fn roots(context: &Context, args: &TrustArgs) -> Result<(PathBuf, Vec<Root>), Di
     all.retain(|one| seen.insert(one.fingerprint()));
     all.sort_by_key(|one| one.not_before);
     let roots = all.into_iter().map(|certificate| {
-        let constraints = NameConstraints::of(&certificate).map_err(|error| error.explain())?;
+        let constraints = NameConstraints::of(&certificate)?;
         let name = format!("certus-{}", &certificate.fingerprint().to_string()[..16]);
         Ok(Root { certificate, name, is_constrained: !constraints.permitted.is_empty() })
     });

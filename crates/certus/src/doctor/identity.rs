@@ -123,8 +123,8 @@ fn check_files(material: &MaterialSpec, now: UnixTime, seen: &mut Vec<String>, f
         let diagnostic = Diagnostic::new(error_code::FILE, format!("cannot read {}", path.display()));
         diagnostic.fact("the system says", error)
     });
-    let contents = read.and_then(|bytes| reader::read(&bytes, None).map_err(|error| error.explain()));
-    let leaf = contents.and_then(|contents| contents.certificates().map_err(|error| error.explain()));
+    let contents = read.and_then(|bytes| reader::read(&bytes, None).map_err(Diagnostic::from));
+    let leaf = contents.and_then(|contents| contents.certificates().map_err(Diagnostic::from));
     let leaf = match leaf {
         Ok(mut all) => all.swap_remove(0),
         Err(why) => return findings.push(failure(why)),

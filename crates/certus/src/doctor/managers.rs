@@ -101,7 +101,7 @@ impl ManagerReplies {
             let replied = match is_operator {
                 true => {
                     let replied = api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
-                    replied.map_err(|error| error.explain())
+                    replied.map_err(Diagnostic::from)
                 }
                 false => {
                     Err(Diagnostic::new(error_code::PERMISSION_DENIED, "only operators read the status"))

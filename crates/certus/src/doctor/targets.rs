@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use certus_client::files::{self, IdentityDir, StoredInfo};
 use certus_client::home::Home;
 use certus_config::{Config, Overrides};
-use certus_pki::{ClusterName, Diagnostic, Explain, UnixTime};
+use certus_pki::{ClusterName, Diagnostic, UnixTime};
 use certus_runtime::clock::system_clock;
 
 use crate::args::{Doctor, GlobalOptions};
@@ -100,7 +100,7 @@ impl Targets {
 }
 
 fn stored(dir: &IdentityDir) -> Option<(PathBuf, Result<StoredInfo, Diagnostic>)> {
-    let stored = dir.look().map_err(|error| error.explain()).transpose()?;
+    let stored = dir.look().map_err(Diagnostic::from).transpose()?;
     Some((dir.path().to_owned(), stored))
 }
 

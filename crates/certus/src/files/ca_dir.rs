@@ -118,7 +118,7 @@ pub(crate) fn note_unrecorded(context: &Context, inventory: &Inventory) {
 
 /// Notes the CAs that were imported without their revocations.
 pub(crate) fn note_unknown_revocations(context: &Context, dir: &CaDir) -> Result<(), Diagnostic> {
-    for Origin { subject, gap, .. } in dir.origins().map_err(|error| error.explain())? {
+    for Origin { subject, gap, .. } in dir.origins()? {
         if let Some(gap) = gap {
             context.terminal.note(&format!("{subject} was imported with unknown revocations: {}", gap.why));
         }
@@ -159,10 +159,10 @@ pub(crate) fn with_secrets<T>(
     let passphrase = ca_args.passphrase_file.as_deref().map(passphrase).transpose()?;
     let can_prompt = passphrase.is_none() && context.terminal.can_ask();
     let mut secrets = Secrets { passphrase, ca_key: ca_args.ca_key.clone() };
-    match act(&secrets).map_err(|error| error.explain()) {
+    match act(&secrets).map_err(Diagnostic::from) {
         Err(diagnostic) if diagnostic.code == error_code::PASSPHRASE_NEEDED && can_prompt => {
             secrets.passphrase = Some(prompt_passphrase("passphrase of the CA's key")?);
-            act(&secrets).map_err(|error| error.explain())
+            act(&secrets).map_err(Diagnostic::from)
         }
         done => done,
     }
@@ -208,7 +208,7 @@ pub(crate) fn open(
     output: Option<&Path>,
     access: Access,
 ) -> Result<CaDir, Diagnostic> {
-    open_at(&ca_path(ca_args, output), ca_args, access).map_err(|error| error.explain())
+    open_at(&ca_path(ca_args, output), ca_args, access).map_err(Diagnostic::from)
 }
 
 /// If no CA was found, names the command that does the same in a cluster.

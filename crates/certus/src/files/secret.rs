@@ -4,7 +4,7 @@ use std::path::Path;
 
 use certus_hsm::{CaKey, KeyUri, TokenKey};
 use certus_pki::key::Passphrase;
-use certus_pki::{Diagnostic, Explain, PrivateKey, error_code};
+use certus_pki::{Diagnostic, PrivateKey, error_code};
 use zeroize::Zeroizing;
 
 use crate::context::Context;
@@ -109,7 +109,7 @@ pub(crate) fn root_key(
     }
     let text = Zeroizing::new(super::read_text(key)?);
     let passphrase = given_or_prompt(context, passphrase_file, "passphrase of the root's key:")?;
-    PrivateKey::from_pem_with(&text, Some(&passphrase)).map(CaKey::Memory).map_err(|error| error.explain())
+    PrivateKey::from_pem_with(&text, Some(&passphrase)).map(CaKey::Memory).map_err(Diagnostic::from)
 }
 
 /// Notes a passphrase of a PKCS#12 file that Java cannot use.

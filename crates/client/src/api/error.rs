@@ -226,6 +226,8 @@ impl Explain for ApiError {
     }
 }
 
+certus_pki::into_diagnostic!(ApiError);
+
 /// Adds hints to a failed verification of a manager. Managers renew their certificates themselves, so if one
 /// is outside its validity period, probably a clock is wrong. The message has the difference.
 fn with_clock_hint(diagnostic: Diagnostic) -> Diagnostic {

@@ -532,3 +532,5 @@ impl Explain for JoinError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(JoinError);

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use certus_pki::{
-    CertId, Diagnostic, ErrorCode, Explain, Grant, IssuerRef, KeptTrust, Revocation, Role, SpiffeId,
-    error_code,
+    CertId, Diagnostic, ErrorCode, Grant, IssuerRef, KeptTrust, Revocation, Role, SpiffeId, error_code,
 };
 use certus_wire::v1::event_request::Kind;
 use certus_wire::{KEPT_AT_ONCE, kept_from_wire, kept_to_wire, v1};
@@ -51,8 +50,7 @@ impl RestorePlan {
     pub fn of_reports(reports: &[v1::KeptReport]) -> Result<RestorePlan, Diagnostic> {
         let mut plan = RestorePlan::default();
         for report in reports {
-            let kept =
-                report.kept.as_ref().map(kept_from_wire).transpose().map_err(|error| error.explain())?;
+            let kept = report.kept.as_ref().map(kept_from_wire).transpose()?;
             let kept = kept.unwrap_or_default();
             let nodes = || report.nodes.iter().cloned();
             for (revocation, holder) in kept.revocations.into_iter().zip(&report.holders) {

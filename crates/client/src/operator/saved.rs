@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use certus_pki::{Csr, Diagnostic, Explain, UnixTime, error_code};
+use certus_pki::{Csr, Diagnostic, UnixTime, error_code};
 use certus_runtime::clock::system_clock;
 use certus_runtime::net::lookup_timeout;
 use certus_wire::v1;
@@ -79,7 +79,7 @@ impl ManagerClient {
         self.refuse_copy(home, epoch)?;
         let bundle = self.bundle().await?;
         match bundle.epoch() > known_epoch {
-            true => home.identity_dir().store_bundle(&bundle).map_err(|error| error.explain()),
+            true => home.identity_dir().store_bundle(&bundle).map_err(Diagnostic::from),
             false => Ok(()),
         }
     }
@@ -101,15 +101,15 @@ impl ManagerClient {
         self.refuse_copy(home, Some(certus_wire::epoch_to_wire(bundle.epoch())))?;
         let dir = home.identity_dir();
         let old = home.require_identity()?;
-        let key = dir.pending_key(Some(&old.leaf.public_key)).map_err(|error| error.explain())?;
-        let csr = Csr::make(&key, old.identity.id.as_str()).map_err(|error| error.explain())?;
+        let key = dir.pending_key(Some(&old.leaf.public_key))?;
+        let csr = Csr::make(&key, old.identity.id.as_str())?;
         let request = v1::RenewRequest { csr, token: token.to_owned(), rule: rule.to_owned() };
         let answer = self.explain_result(self.api.node(async |mut c| c.renew(request).await).await)?;
-        let (chain, _) = certus_wire::credentials_from_wire(&answer).map_err(|error| error.explain())?;
+        let (chain, _) = certus_wire::credentials_from_wire(&answer)?;
         // Again, because the issuer of the new certificate may be new too.
         let bundle = self.bundle().await?;
         let fresh = NewCredentials { key: &key, chain: &chain, bundle: &bundle };
-        dir.store(&fresh).map_err(|error| error.explain())?;
+        dir.store(&fresh)?;
         home.require_identity()
     }
 
@@ -122,7 +122,7 @@ impl ManagerClient {
         else {
             return Ok(None);
         };
-        home.identity_dir().store_bundle(&bundle).map_err(|error| error.explain())?;
+        home.identity_dir().store_bundle(&bundle)?;
         home.remember(KnownCluster::new(&self.cluster, address.clone(), root.key_hash()))?;
         Ok(Some(address))
     }

@@ -1,6 +1,6 @@
 //! Certificates, keys and trusted roots of a `tls` section: paths, or PEM text, which is checked here.
 
-use certus_pki::{Certificate, Diagnostic, Explain, PrivateKey, PublicKey, Sha256, Signer, error_code};
+use certus_pki::{Certificate, Diagnostic, PrivateKey, PublicKey, Sha256, Signer, error_code};
 use certus_sources::{MaterialSpec, Pem, Texts, read_texts};
 use zeroize::Zeroizing;
 
@@ -72,7 +72,7 @@ fn check_roots(text: &str) -> Result<(), Diagnostic> {
 
 /// Refuses a key that does not belong to the certificate.
 fn check_key(text: &str, certified: Option<&PublicKey>) -> Result<(), Diagnostic> {
-    let key = PrivateKey::from_pem(text).map_err(|error| error.explain())?;
+    let key = PrivateKey::from_pem(text)?;
     match certified {
         Some(certified) if certified != key.public_key() => {
             let message = "the key is not the certificate's";
@@ -84,7 +84,7 @@ fn check_key(text: &str, certified: Option<&PublicKey>) -> Result<(), Diagnostic
 }
 
 fn certificates(text: &str) -> Result<Vec<Certificate>, Diagnostic> {
-    Certificate::many_from_pem(text).map_err(|error| error.explain())
+    Certificate::many_from_pem(text).map_err(Diagnostic::from)
 }
 
 /// Returns the values of `X` and `X_pem` for `config info`. A secret text is not printed (I7).

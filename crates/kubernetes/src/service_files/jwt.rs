@@ -3,7 +3,7 @@
 use certus_os::files::generations::{Generations, NewFile};
 use certus_pki::jwt::{JwtClaims, JwtKey, JwtKeys, JwtPolicy, JwtSigner};
 use certus_pki::renewal::overdue_at;
-use certus_pki::{Diagnostic, Explain, Lifetime, PrivateKey, Signer, UnixTime};
+use certus_pki::{Diagnostic, Lifetime, PrivateKey, Signer, UnixTime};
 use zeroize::Zeroizing;
 
 use super::JWT;
@@ -44,7 +44,7 @@ impl Jwt {
             audience: request.audience.clone(),
             ..JwtClaims::new(&request.issuer, &request.subject, "", now, request.lifetime)
         };
-        let text = claims.sign(&JwtSigner::Key(key)).map_err(|error| error.explain())?;
+        let text = claims.sign(&JwtSigner::Key(key))?;
         Ok(Jwt { is_new: true, ..Jwt::of(&text, now, claims.expires_at) })
     }
 

@@ -134,7 +134,7 @@ async fn shadow(State(seen): State<Seen>, pem: String) -> Response {
 /// Parses roots like the files of a listener: an invalid root among several is skipped.
 fn roots_of(pem: &str) -> Result<Vec<Root>, Diagnostic> {
     let read = read_texts(Texts { roots: Some(pem), ..Texts::default() });
-    read.map(|material| material.roots().to_vec()).map_err(|error| error.explain())
+    read.map(|material| material.roots().to_vec()).map_err(Diagnostic::from)
 }
 
 pub(super) fn connection(info: &ConnectionInfo) -> Value {

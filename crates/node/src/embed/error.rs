@@ -93,3 +93,5 @@ impl Explain for EndpointError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(EndpointError);

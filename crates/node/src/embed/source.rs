@@ -274,6 +274,8 @@ impl Explain for UnknownSource {
     }
 }
 
+certus_pki::into_diagnostic!(UnknownSource);
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -178,6 +178,8 @@ impl Explain for RenewError {
     }
 }
 
+certus_pki::into_diagnostic!(RenewError);
+
 /// Returns the hint for a node whose certificate has expired.
 pub(crate) fn expired_hint(id: &NodeId) -> String {
     format!(

@@ -57,3 +57,5 @@ impl Explain for StartError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(StartError);

@@ -257,6 +257,8 @@ impl Explain for StoredDiagnostic {
     }
 }
 
+certus_pki::into_diagnostic!(StoredDiagnostic);
+
 /// Returns the name of the record of `publish`.
 pub(super) fn name_of(publish: &CrlFileSpec) -> String {
     format!("publish {}", publish.path.display())

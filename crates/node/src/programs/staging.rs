@@ -85,9 +85,9 @@ pub(super) fn file_of(spec: &ProgramSpec) -> String {
 /// Writes the changes. Blocks.
 pub(super) fn stage(dir: &Path, changes: &Changes) -> Result<(), Diagnostic> {
     let write = |name: &str, text: &str| {
-        data_file::write_if_changed(&dir.join(name), text.as_bytes()).map_err(|error| error.explain())
+        data_file::write_if_changed(&dir.join(name), text.as_bytes()).map_err(Diagnostic::from)
     };
-    modes::make_own_dir(dir).map_err(|error| error.explain())?;
+    modes::make_own_dir(dir)?;
     // A delivery may run meanwhile. It must not find a certificate before its root.
     write(ROOTS, &changes.roots)?;
     if !changes.adopted.is_empty() || dir.join(ADOPTED).exists() {
@@ -119,7 +119,7 @@ pub(super) fn retain(path: &Path, files: &[String]) -> Result<(), Diagnostic> {
 /// Writes the request. Blocks.
 pub(super) fn request(dir: &Path, request: &Request) -> Result<(), Diagnostic> {
     let text = serde_json::to_vec(request).expect("a number and a flag are valid JSON");
-    data_file::write(&dir.join(REQUEST), &text).map_err(|error| error.explain())
+    data_file::write(&dir.join(REQUEST), &text).map_err(Diagnostic::from)
 }
 
 /// Returns the chain as PEM.
@@ -129,7 +129,7 @@ pub(super) fn chain_pem(certified: &Certified) -> String {
 
 /// Returns the chain and the key as PEM.
 pub(super) fn combined(certified: &Certified) -> Result<Zeroizing<String>, Diagnostic> {
-    let key = certified.key.to_pem().map_err(|error| error.explain())?;
+    let key = certified.key.to_pem()?;
     Ok(Zeroizing::new([chain_pem(certified).as_str(), key.as_str()].concat()))
 }
 

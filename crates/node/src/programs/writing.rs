@@ -80,7 +80,7 @@ pub(super) fn entry(
     }
     let mut files = vec![
         NewFile::public(CHAIN, chain_pem(material.certified)),
-        NewFile::secret(KEY, material.certified.key.to_pem().map_err(|error| error.explain())?),
+        NewFile::secret(KEY, material.certified.key.to_pem()?),
         NewFile::public(ROOTS, roots),
     ];
     files.extend(material.lists.map(|lists| NewFile::public(LISTS, lists.to_owned())));
@@ -197,7 +197,7 @@ impl Format {
             Format::Pem => return Ok(combined(material.certified)?.as_bytes().to_vec().into()),
             Format::Pkcs12 => {
                 let chain = material.certified.chain.iter().map(|der| Certificate::from_der(der));
-                let chain = chain.collect::<Result<Vec<_>, _>>().map_err(|error| error.explain())?;
+                let chain = chain.collect::<Result<Vec<_>, _>>()?;
                 pkcs12::write(ALIAS, &material.certified.key, &chain, password)
             }
             Format::TrustStore => {
@@ -205,7 +205,7 @@ impl Format {
                 pkcs12::write_trust(&material.roots.iter().map(named).collect::<Vec<_>>(), password)
             }
         };
-        container.map(Zeroizing::new).map_err(|error| error.explain())
+        container.map(Zeroizing::new).map_err(Diagnostic::from)
     }
 }
 

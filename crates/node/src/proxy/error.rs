@@ -71,3 +71,5 @@ impl Explain for ProxyError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(ProxyError);

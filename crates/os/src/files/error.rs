@@ -117,3 +117,5 @@ impl Explain for FileError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(FileError);

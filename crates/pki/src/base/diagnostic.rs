@@ -106,10 +106,30 @@ impl std::fmt::Display for Diagnostic {
 
 impl std::error::Error for Diagnostic {}
 
-/// Errors that convert to a [`Diagnostic`].
+/// Errors that convert to a [`Diagnostic`]. Those of Certus also do so by `?`.
 pub trait Explain {
     /// Returns the diagnostic.
     fn explain(&self) -> Diagnostic;
+}
+
+/// Lets `?` convert an error with [`Explain`] to a [`Diagnostic`]. One implementation for all errors would include
+/// `Diagnostic` itself, which the standard library converts already.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! into_diagnostic {
+    ($error:ty) => {
+        impl From<$error> for $crate::Diagnostic {
+            fn from(error: $error) -> $crate::Diagnostic {
+                $crate::Explain::explain(&error)
+            }
+        }
+    };
+}
+
+impl<E: Explain + ?Sized> Explain for &E {
+    fn explain(&self) -> Diagnostic {
+        E::explain(self)
+    }
 }
 
 impl Explain for Diagnostic {

@@ -480,3 +480,5 @@ impl Explain for CrlError {
         }
     }
 }
+
+crate::into_diagnostic!(CrlError);

@@ -329,3 +329,5 @@ impl Explain for ChainRejection {
         }
     }
 }
+
+crate::into_diagnostic!(ChainRejection);

@@ -101,3 +101,5 @@ impl Explain for EncodingError {
             .hint("iconv -f WINDOWS-1252 -t UTF-8 OLD > NEW")
     }
 }
+
+crate::into_diagnostic!(EncodingError);

@@ -299,3 +299,5 @@ impl Explain for Pkcs12Error {
         }
     }
 }
+
+crate::into_diagnostic!(Pkcs12Error);

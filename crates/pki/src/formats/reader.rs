@@ -327,3 +327,5 @@ impl Explain for Unreadable {
         }
     }
 }
+
+crate::into_diagnostic!(Unreadable);

@@ -157,3 +157,5 @@ impl Explain for IssueError {
         }
     }
 }
+
+crate::into_diagnostic!(IssueError);

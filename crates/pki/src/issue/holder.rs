@@ -94,6 +94,8 @@ impl Explain for HolderError {
     }
 }
 
+crate::into_diagnostic!(HolderError);
+
 #[cfg(test)]
 mod tests {
     use super::*;

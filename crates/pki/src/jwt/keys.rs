@@ -295,3 +295,5 @@ impl Explain for JwtKeyError {
         }
     }
 }
+
+crate::into_diagnostic!(JwtKeyError);

@@ -79,6 +79,8 @@ impl Explain for AgentIdError {
     }
 }
 
+crate::into_diagnostic!(AgentIdError);
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -382,6 +382,8 @@ impl Explain for AltNameError {
     }
 }
 
+crate::into_diagnostic!(AltNameError);
+
 impl From<AltNameError> for NameError {
     fn from(bad: AltNameError) -> NameError {
         NameError::San { came: bad.came }
@@ -402,6 +404,8 @@ impl Explain for TooManyNames {
             .compared(format!("at most {}", San::PER_CERTIFICATE_MAX), self.came)
     }
 }
+
+crate::into_diagnostic!(TooManyNames);
 
 /// Returns true if the certificate is for the dialed name: one of its names is equal, or a wildcard matches
 /// the leftmost label (RFC 9525 6.3).

@@ -191,6 +191,8 @@ impl Explain for CsrError {
     }
 }
 
+crate::into_diagnostic!(CsrError);
+
 #[cfg(test)]
 mod tests {
     use super::*;

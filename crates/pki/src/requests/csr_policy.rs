@@ -432,6 +432,8 @@ impl Explain for PatternError {
     }
 }
 
+crate::into_diagnostic!(PatternError);
+
 /// A requested name that the policy does not accept.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameNotAllowed {
@@ -468,6 +470,8 @@ impl Explain for NameNotAllowed {
         }
     }
 }
+
+crate::into_diagnostic!(NameNotAllowed);
 
 #[cfg(test)]
 mod tests {

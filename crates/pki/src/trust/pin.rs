@@ -179,6 +179,8 @@ impl Explain for PinError {
     }
 }
 
+crate::into_diagnostic!(PinError);
+
 #[cfg(test)]
 mod tests {
     use super::*;

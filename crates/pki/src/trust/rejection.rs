@@ -263,3 +263,5 @@ impl Explain for Rejection {
         }
     }
 }
+
+crate::into_diagnostic!(Rejection);

@@ -350,3 +350,5 @@ impl Explain for CertificateError {
         }
     }
 }
+
+crate::into_diagnostic!(CertificateError);

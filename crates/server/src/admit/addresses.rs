@@ -5,7 +5,7 @@ use certus_ca::{
     Absence, AddressClaims, AdmissionRule, Block, BlockTarget, LifeCycleCommand, NameSource, TokenSubject,
     Wish,
 };
-use certus_pki::{Diagnostic, Explain};
+use certus_pki::Diagnostic;
 
 use crate::context::ManagerContext;
 use crate::issuing::admission::Judgement;
@@ -70,7 +70,7 @@ impl<'a> Shown<'a> {
         let rule = &judgement.choose(wish)?.0.rule;
         let login =
             rule.login.as_ref().map(|_| context.state.scan(|view| LoginClaims::of(view, judgement, rule)));
-        let login = login.transpose().map_err(|error| error.explain())?;
+        let login = login.transpose()?;
         Ok(Shown {
             context,
             judgement,

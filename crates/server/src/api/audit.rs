@@ -12,7 +12,6 @@ use tonic::Status;
 
 use super::cluster::Cluster;
 use super::page::{cursor, page_of};
-use super::refuse;
 
 impl Cluster {
     pub(super) fn audit(&self, request: &v1::ListAuditRequest) -> Result<v1::AuditList, Status> {
@@ -26,7 +25,7 @@ impl Cluster {
             let page = certus_ca::audit(view, begin.as_ref(), limit)?;
             Ok((entries(view, page.items)?, page.next, certus_ca::audit_end(view)?))
         });
-        let (entries, next, end) = read.map_err(|error| refuse(&error))?;
+        let (entries, next, end) = read?;
         let end = end.map(|(number, hash)| (number, hash.as_bytes().to_vec()));
         let (last_number, last_hash) = end.unwrap_or_default();
         Ok(v1::AuditList { entries, next: cursor(next), last_number, last_hash })

@@ -49,7 +49,7 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         }
         let join = read(&request);
         request.secret.zeroize();
-        let join = join.map_err(|why| refuse(&why))?;
+        let join = join.map_err(refuse)?;
         let token = certus_pki::TokenId::from(join.secret_hash);
         let id = join.id.clone();
         let role = join.role;
@@ -80,13 +80,13 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         let v1::AdmitRequest { token, role, rule, csr, name, access_token, tag } = request.into_inner();
         let token = Zeroizing::new(token);
         let access_token = Zeroizing::new(access_token);
-        let public_key = certus_wire::csr_of(&csr).map_err(|error| refuse(&error))?.public_key;
-        let role = certus_wire::parsed("role", &role).map_err(|error| refuse(&error))?;
+        let public_key = certus_wire::csr_of(&csr)?.public_key;
+        let role = certus_wire::parsed("role", &role)?;
         let application = Application {
             proof: Proof { token: &token, access_token: &access_token, tag: &tag },
             role,
-            rule: optional_id("rule", &rule).map_err(|error| refuse(&error))?,
-            name: optional_id("name", &name).map_err(|error| refuse(&error))?,
+            rule: optional_id("rule", &rule)?,
+            name: optional_id("name", &name)?,
             public_key,
             renews: None,
         };
@@ -98,7 +98,7 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         request: Request<v1::GiveWayRequest>,
     ) -> Result<Response<v1::GiveWayReply>, Status> {
         let reply = self.context.former_managers.answer(request.get_ref(), &self.context.contact);
-        reply.map(Response::new).map_err(|error| refuse(&error))
+        reply.map(Response::new).map_err(refuse)
     }
 
     async fn return_journal(
@@ -106,7 +106,7 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         request: Request<v1::ReturnJournalRequest>,
     ) -> Result<Response<v1::ReturnJournalReply>, Status> {
         let reply = journal::take_back_from_refused(&self.context, request.into_inner()).await;
-        reply.map(Response::new).map_err(|error| refuse(&error))
+        reply.map(Response::new).map_err(refuse)
     }
 
     async fn list_providers(
@@ -114,7 +114,7 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         _request: Request<v1::ListProvidersRequest>,
     ) -> Result<Response<v1::ProviderList>, Status> {
         self.context.state.catch_up().await;
-        let candidates = self.context.admission.candidates().map_err(|error| refuse(&error))?;
+        let candidates = self.context.admission.candidates()?;
         Ok(Response::new(v1::ProviderList { providers: providers(candidates) }))
     }
 
@@ -132,7 +132,7 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         let reply =
             self.context.admission.redeem(request.into_inner(), from.ip(), log).await.inspect_err(log);
         let refusal =
-            || refuse(&Diagnostic::new(error_code::NO_OIDC_TOKEN, "this manager cannot redeem the code"));
+            || refuse(Diagnostic::new(error_code::NO_OIDC_TOKEN, "this manager cannot redeem the code"));
         reply.ok().flatten().map(Response::new).ok_or_else(refusal)
     }
 

@@ -58,7 +58,7 @@ impl v1::cluster_server::Cluster for Cluster {
 
     async fn list_flows(&self, request: Request<v1::ListFlowsRequest>) -> Answer<v1::FlowList> {
         let list = reports::flows(&self.context, request.get_ref()).await;
-        list.map(Response::new).map_err(|error| refuse(&error))
+        list.map(Response::new).map_err(refuse)
     }
 
     async fn get_report(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeReport> {
@@ -74,8 +74,7 @@ impl v1::cluster_server::Cluster for Cluster {
             return Ok(Response::new(super::directory::of_node(&self.context, &self.find_node(node)?)));
         }
         if !service.is_empty() {
-            certus_wire::parsed::<certus_pki::ServiceName>("service", service)
-                .map_err(|error| refuse(&error))?;
+            certus_wire::parsed::<certus_pki::ServiceName>("service", service)?;
         }
         Ok(Response::new(super::directory::list(&self.context, service)))
     }
@@ -92,7 +91,7 @@ impl v1::cluster_server::Cluster for Cluster {
         let connected = self.context.view.connected_everywhere().await;
         let state = &self.context.state;
         let read = state.scan(|view| outlook::read(view, &request.get_ref().ends, &connected, state.now()));
-        read.map(Response::new).map_err(|error| refuse(&error))
+        read.map(Response::new).map_err(refuse)
     }
 
     async fn set_webhook(&self, request: Request<v1::SetWebhookRequest>) -> Answer<v1::SetWebhookReply> {
@@ -105,7 +104,7 @@ impl v1::cluster_server::Cluster for Cluster {
         request: Request<v1::AcceptClocksRequest>,
     ) -> Answer<v1::AcceptClocksReply> {
         let accepted = crate::life_cycle::clock::accept(&self.context, &caller_of(&request)?).await;
-        let crate::AcceptedClocks { now, set_back_from } = accepted.map_err(|error| refuse(&error))?;
+        let crate::AcceptedClocks { now, set_back_from } = accepted.map_err(refuse)?;
         Ok(Response::new(v1::AcceptClocksReply { now, set_back_from }))
     }
 
@@ -154,15 +153,13 @@ impl v1::cluster_server::Cluster for Cluster {
         // A subject gets its names and its grant from a rule.
         let kept = match request.get_ref().subject {
             Some(_) => certus_ca::Inheritance::default(),
-            None => tokens::inherit(&self.context.state, &mut create, request.get_ref().keeps_grant)
-                .map_err(|error| refuse(&error))?,
+            None => tokens::inherit(&self.context.state, &mut create, request.get_ref().keeps_grant)?,
         };
         let planned = self.context.state.plan(|view| certus_ca::plan_token(view, &create)).await;
         planned.map_err(|error| self.refused(&error))?;
         let role = create.role;
         if role == certus_pki::Role::Manager {
-            crate::state::company::require_room_for_issuer(&self.context.state)
-                .map_err(|error| refuse(&error))?;
+            crate::state::company::require_room_for_issuer(&self.context.state)?;
         }
         let id = create.id.as_ref().map_or_else(|| "any".to_owned(), ToString::to_string);
         let subject = request.into_inner().subject;
@@ -191,12 +188,12 @@ impl v1::cluster_server::Cluster for Cluster {
     ) -> Answer<v1::ServiceToken> {
         let by = caller_of(&request)?;
         let created = services::create_token(&self.context, request.get_ref(), by).await;
-        created.map(Response::new).map_err(|error| refuse(&error))
+        created.map(Response::new).map_err(refuse)
     }
 
     async fn list_accounts(&self, request: Request<v1::ListRequest>) -> Answer<v1::AccountList> {
         let listed = services::accounts(&self.context, request.get_ref());
-        listed.map(Response::new).map_err(|error| refuse(&error))
+        listed.map(Response::new).map_err(refuse)
     }
 
     async fn deactivate_account(
@@ -205,12 +202,12 @@ impl v1::cluster_server::Cluster for Cluster {
     ) -> Answer<v1::DeactivateAccountReply> {
         let by = caller_of(&request)?;
         let ended = services::deactivate(&self.context, &request.get_ref().id, by).await;
-        ended.map(|()| Response::new(v1::DeactivateAccountReply {})).map_err(|error| refuse(&error))
+        ended.map(|()| Response::new(v1::DeactivateAccountReply {})).map_err(refuse)
     }
 
     async fn sign(&self, request: Request<v1::SignRequest>) -> Answer<v1::Certified> {
         let signed = programs::sign(&self.context, request.get_ref(), caller_of(&request)?).await;
-        signed.map(Response::new).map_err(|error| refuse(&error))
+        signed.map(Response::new).map_err(refuse)
     }
 
     async fn allow_workload(&self, request: Request<v1::WorkloadRequest>) -> Answer<v1::WorkloadList> {
@@ -234,7 +231,7 @@ impl v1::cluster_server::Cluster for Cluster {
 
     async fn revoke_token(&self, request: Request<v1::RevokeTokenRequest>) -> Answer<v1::RevokeTokenReply> {
         let by = caller_of(&request)?;
-        let token = certus_wire::token_id(&request.get_ref().id).map_err(|error| refuse(&error))?;
+        let token = certus_wire::token_id(&request.get_ref().id)?;
         self.propose(&Command::RevokeToken { token, by }).await?;
         info!(%token, "token revoked");
         Ok(Response::new(v1::RevokeTokenReply {}))
@@ -293,7 +290,7 @@ impl v1::cluster_server::Cluster for Cluster {
         restored::await_report(&self.context, &caller).await;
         let answer = self.context.revocation_lists.answer(request.get_ref(), caller.role);
         let answer = super::unless_stopping(&self.context, answer).await?;
-        answer.map(Response::new).map_err(|error| refuse(&error))
+        answer.map(Response::new).map_err(refuse)
     }
 
     async fn add_revocation_lists(
@@ -320,7 +317,7 @@ impl v1::cluster_server::Cluster for Cluster {
         let name = &request.get_ref().name;
         if let Named::Service(cert) = self.find(name)? {
             let requested = services::request_renewal(&self.context, &cert, name, by).await;
-            requested.map_err(|error| refuse(&error))?;
+            requested.map_err(refuse)?;
             let node = cert.holder.parent().map(SpiffeId::to_string).unwrap_or_default();
             return Ok(Response::new(v1::RotateReply {
                 service: Some(cert.name()),
@@ -360,33 +357,32 @@ impl v1::cluster_server::Cluster for Cluster {
             self.context.revocation_lists.settle().await;
         }
         let rotated = self.context.root_rotation.handle(request.into_inner(), by).await;
-        rotated.map(Response::new).map_err(|error| refuse(&error))
+        rotated.map(Response::new).map_err(refuse)
     }
 
     async fn company_root(&self, request: Request<v1::CompanyRootRequest>) -> Answer<v1::CompanyRootReply> {
         let by = caller_of(&request)?;
         let reply = self.context.root_rotation.company_root(request.into_inner(), by).await;
-        reply.map(Response::new).map_err(|error| refuse(&error))
+        reply.map(Response::new).map_err(refuse)
     }
 
     async fn list_restored(&self, _request: Request<v1::RestoredRequest>) -> Answer<v1::Restored> {
         let context = &self.context;
         let (all, connected) =
             tokio::join!(restored::everywhere(context), context.view.connected_everywhere());
-        let restore =
-            restored::state(context, |node| connected.contains_key(node)).map_err(|error| refuse(&error))?;
-        Ok(Response::new(v1::Restored { restore, ..all.map_err(|error| refuse(&error))? }))
+        let restore = restored::state(context, |node| connected.contains_key(node)).map_err(refuse)?;
+        Ok(Response::new(v1::Restored { restore, ..all.map_err(refuse)? }))
     }
 
     async fn list_waiting(&self, request: Request<v1::ListWaitingRequest>) -> Answer<v1::WaitingList> {
         let list = approvals::list(&self.context, &caller_of(&request)?).await;
-        list.map(Response::new).map_err(|error| refuse(&error))
+        list.map(Response::new).map_err(refuse)
     }
 
     async fn approve(&self, request: Request<v1::ApproveRequest>) -> Answer<v1::ApproveReply> {
         let by = caller_of(&request)?;
         let approved = approvals::approve(&self.context, request.get_ref(), by).await;
-        approved.map(Response::new).map_err(|error| refuse(&error))
+        approved.map(Response::new).map_err(refuse)
     }
 
     async fn set_policy(&self, request: Request<v1::Policy>) -> Answer<v1::Policy> {
@@ -415,11 +411,11 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn list_managers(&self, request: Request<v1::ListManagersRequest>) -> Answer<v1::ManagerList> {
-        let mut managers = self.context.managers.status().await.map_err(|error| refuse(&error))?;
+        let mut managers = self.context.managers.status().await?;
         if request.get_ref().with_versions {
-            self.context.managers.add_versions(&mut managers).await.map_err(|error| refuse(&error))?;
+            self.context.managers.add_versions(&mut managers).await?;
         }
-        let epoch = self.context.state.read(|view| certus_ca::epoch(view)).map_err(|error| refuse(&error))?;
+        let epoch = self.context.state.read(|view| certus_ca::epoch(view))?;
         Ok(Response::new(v1::ManagerList { managers, epoch: Some(epoch_to_wire(epoch)) }))
     }
 
@@ -481,7 +477,7 @@ impl Cluster {
 
     pub(super) fn find(&self, name: &str) -> Result<Named, Status> {
         let found = self.context.state.read(|view| resolve_name::find(view, name));
-        found.map_err(|error| refuse(&error))?.map_err(|error| refuse(&error))
+        found?.map_err(refuse)
     }
 
     /// Finds the manager called `name`. A bare id means the manager, even if other nodes have the same id.
@@ -499,25 +495,25 @@ impl Cluster {
                     ". If it is newer than the restored data, and was compromised: certus manager remove {name} --compromised --unrecorded"
                 );
             }
-            refuse(&diagnostic.compared("a manager's id", name).hint(hint))
+            refuse(diagnostic.compared("a manager's id", name).hint(hint))
         })
     }
 
     fn was_restored(&self) -> Result<bool, Status> {
         let restore = self.context.state.read(|view| certus_ca::journal::last_restore(view));
-        Ok(restore.map_err(|error| refuse(&error))?.is_some())
+        Ok(restore?.is_some())
     }
 
     pub(super) fn find_node(&self, name: &str) -> Result<SpiffeId, Status> {
         let node = self.context.state.read(|view| resolve_name::find_node(view, name));
-        if let Some(node) = node.map_err(|error| refuse(&error))?.map_err(|error| refuse(&error))? {
+        if let Some(node) = node?.map_err(refuse)? {
             return Ok(node.identity);
         }
         match self.find(name)? {
             Named::Node(node) => Ok(node.identity),
             Named::Cert(cert) => Ok(cert.node),
-            Named::Adopted(cert) => Err(refuse(&resolve_name::not_a_node(&cert.name))),
-            Named::Service(_) => Err(refuse(&resolve_name::not_a_node(name))),
+            Named::Adopted(cert) => Err(refuse(resolve_name::not_a_node(&cert.name))),
+            Named::Service(_) => Err(refuse(resolve_name::not_a_node(name))),
         }
     }
 
@@ -529,12 +525,11 @@ impl Cluster {
     ) -> Result<(JoinToken, CreateToken), Status> {
         let mut secret = [0; JoinToken::HALF];
         let no_randomness = |_| {
-            refuse(&Diagnostic::new(error_code::UNAVAILABLE, "the system's random number generator failed"))
+            refuse(Diagnostic::new(error_code::UNAVAILABLE, "the system's random number generator failed"))
         };
         fill(&mut secret).map_err(no_randomness)?;
-        let root = self.context.state.read(|view| certus_ca::signing_root(view));
-        let root = root.map_err(|error| refuse(&error))?;
-        let root = root.ok_or_else(|| refuse(&not_initialised()))?.key_hash;
+        let root = self.context.state.read(|view| certus_ca::signing_root(view))?;
+        let root = root.ok_or_else(|| refuse(not_initialised()))?.key_hash;
         let token = JoinToken::new(secret, &root);
         let malformed = |error: certus_wire::Malformed| refuse(&error);
         let role: Role = parsed("role", &request.role).map_err(malformed)?;

@@ -31,7 +31,7 @@ pub(super) async fn cluster_wide(
     let mut all = loop {
         // Read before the managers are polled: nodes that connect in between are covered by the next round.
         let (arrived, poll) = tokio::join!(context.view.connected_everywhere(), context.managers.poll());
-        let poll = poll.map_err(|error| refuse(&error))?;
+        let poll = poll?;
         // A manager that hangs has used up some of the time, and is not asked again.
         let left = until.saturating_duration_since(Instant::now());
         request.wait_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
@@ -68,7 +68,7 @@ pub(super) async fn cluster_wide(
     // Commands of 0.1.0 read this.
     all.gaps_unknown = Some(v1::Names::default());
     // Workers that joined after the restored backup was made still serve traffic, but cannot watch.
-    let unrecorded = restored.map_err(|error| refuse(&error))?.certs;
+    let unrecorded = restored.map_err(refuse)?.certs;
     for cert in unrecorded.into_iter().filter(|cert| cert.refused.is_none()) {
         let is_away = cert
             .node
@@ -88,7 +88,7 @@ pub(super) fn gaps(context: &ManagerContext, connected: &Connected) -> Result<Ve
         let all = connected.values().filter_map(|node| gaps_of(view, node).transpose());
         all.take(NAMED_MAX).collect()
     });
-    read.map_err(|error| refuse(&error))
+    read.map_err(refuse)
 }
 
 /// Returns the report of a node if it has a gap.
@@ -176,7 +176,7 @@ fn still_moving(
         }
         Ok(still)
     });
-    read.map_err(|error| refuse(&error))
+    read.map_err(refuse)
 }
 
 /// Returns the active workers that watch no manager. Managers never watch: they read the log. Pods and the other
@@ -204,7 +204,7 @@ pub(super) fn offline(
             }
             Ok(page.next)
         });
-        after = next.map_err(|error| refuse(&error))?;
+        after = next?;
         if after.is_none() || offline.len() >= NAMED_MAX {
             return Ok((offline, ended));
         }

@@ -26,7 +26,7 @@ const LISTED_CERTS_MAX: usize = 100;
 impl Cluster {
     /// Returns one page of tokens. Node tokens come first, then service tokens.
     pub(super) fn tokens(&self, request: &v1::ListRequest) -> Result<v1::TokenList, Status> {
-        if let Some(listed) = services::tokens(&self.context, request).map_err(|error| refuse(&error))? {
+        if let Some(listed) = services::tokens(&self.context, request).map_err(refuse)? {
             return Ok(listed);
         }
         let (after, limit) = page_of(&request.after, request.limit);
@@ -34,9 +34,9 @@ impl Cluster {
             let page = certus_ca::tokens(view, after.as_ref(), limit)?;
             Ok((tokens_to_wire(view, page.items.into_iter().map(AnyToken::Node))?, page.next))
         });
-        let (tokens, next) = page.map_err(|error| refuse(&error))?;
+        let (tokens, next) = page?;
         let next = match next {
-            None => services::after_tokens(&self.context).map_err(|error| refuse(&error))?,
+            None => services::after_tokens(&self.context).map_err(refuse)?,
             next => cursor(next),
         };
         Ok(v1::TokenList { tokens, next })
@@ -44,19 +44,18 @@ impl Cluster {
 
     pub(super) async fn certs(&self, request: v1::ListCertsRequest) -> Result<v1::CertList, Status> {
         if request.services {
-            let list = services::certs(&self.context, request).map_err(|error| refuse(&error))?;
+            let list = services::certs(&self.context, request).map_err(refuse)?;
             return Ok(self.with_faults(list).await);
         }
         let (after, limit) = page_of(&request.after, request.limit);
         let now = self.context.state.now();
         if request.adopted {
-            let read = self.context.state.scan(|view| {
+            let (page, untrusted) = self.context.state.scan(|view| {
                 Ok((
                     certus_ca::adopted_certs(view, after.as_ref(), limit)?,
                     certus_ca::untrusted_adopted_issuers(view, now)?,
                 ))
-            });
-            let (page, untrusted) = read.map_err(|error| refuse(&error))?;
+            })?;
             let adopted = page
                 .items
                 .into_iter()
@@ -72,7 +71,7 @@ impl Cluster {
                     .context
                     .state
                     .read(|view| resolve_name::issuers(view, text, self.context.state.now()));
-                Some(found.map_err(|error| refuse(&error))?.map_err(|error| refuse(&error))?)
+                Some(found?.map_err(refuse)?)
             }
         };
         let order = request.order();
@@ -103,7 +102,7 @@ impl Cluster {
             }
             Ok((page, transient))
         });
-        let (page, mut ended) = read.map_err(|error| refuse(&error))?;
+        let (page, mut ended) = read?;
         if !ended.is_empty() {
             let connected = self.context.view.connected_everywhere().await;
             ended.retain(|node| !connected.contains_key(node));
@@ -116,7 +115,7 @@ impl Cluster {
             }
             Ok(v1::CertList { certs, next: cursor(page.next), ..v1::CertList::default() })
         });
-        read.map_err(|error| refuse(&error))
+        read.map_err(refuse)
     }
 
     /// Adds to the current certificates of programs and workloads the failures that their workers report.
@@ -141,7 +140,7 @@ impl Cluster {
     pub(super) fn cert(&self, name: &str) -> Result<v1::CertList, Status> {
         let now = self.context.state.now();
         let same = self.context.state.scan(|view| resolve_name::same_name(view, name, now));
-        let mut services = same.map_err(|error| refuse(&error))?.services;
+        let mut services = same?.services;
         let mut node = None;
         let mut certs = Vec::new();
         let newest = match self.find(name) {
@@ -183,17 +182,15 @@ impl Cluster {
                 ..v1::CertList::default()
             })
         });
-        read.map_err(|error| refuse(&error))
+        read.map_err(refuse)
     }
 
     pub(super) async fn node(&self, name: &str) -> Result<v1::NodeDetail, Status> {
         let found = self.context.state.read(|view| resolve_name::node(view, name));
         let (seen, restored) =
             tokio::join!(self.context.view.seen_everywhere(), restored::everywhere(&self.context));
-        let unrecorded = restored.map_err(|error| refuse(&error))?.certs;
-        let node = found
-            .map_err(|error| refuse(&error))?
-            .map_err(|why| refuse(&self.explain_missing(name, &unrecorded, why)))?;
+        let unrecorded = restored.map_err(refuse)?.certs;
+        let node = found?.map_err(|why| refuse(self.explain_missing(name, &unrecorded, why)))?;
         let now = self.context.state.now();
         let identity = node.identity.clone();
         let read = self.context.state.scan(|view| {
@@ -208,14 +205,14 @@ impl Cluster {
                 .map(|cert| cert_to_wire(view, &standings, cert, true));
             Ok((record, live.collect::<Result<Vec<_>, StoreError>>()?, more))
         });
-        let (record, live, more) = read.map_err(|error| refuse(&error))?;
-        let managers = self.context.managers.on_record().map_err(|error| refuse(&error))?;
+        let (record, live, more) = read?;
+        let managers = self.context.managers.on_record()?;
         let lifetimes = self.context.state.read(|view| {
             let terms = node.admitted_by.map(|token| certus_ca::terms(view, &token)).transpose()?.flatten();
             let of_cluster = certus_ca::cluster(view)?.map(|cluster| cluster.lifetime_of(identity.role));
             Ok((terms.and_then(|terms| terms.leaf_lifetime), of_cluster))
         });
-        let (of_token, of_cluster) = lifetimes.map_err(|error| refuse(&error))?;
+        let (of_token, of_cluster) = lifetimes?;
         let (revoked_at, reason) = match node.state {
             NodeState::Active => (None, 0),
             NodeState::Revoked { at, reason } => (Some(at.secs()), reason.number().into()),
@@ -228,9 +225,9 @@ impl Cluster {
             blocks.into_iter().map(|block| block_to_wire(view, block)).collect()
         });
         let enforced = seen.connected.get(&identity).and_then(|presence| presence.enforced);
-        let epoch = self.context.state.read(|view| certus_ca::epoch(view)).map_err(|error| refuse(&error))?;
+        let epoch = self.context.state.read(|view| certus_ca::epoch(view))?;
         Ok(v1::NodeDetail {
-            blocks: blocks.map_err(|error| refuse(&error))?,
+            blocks: blocks?,
             admission,
             has_unrecorded_cert: unrecorded.iter().any(|cert| cert.node == identity.to_string()),
             lifetime_secs: of_rule

@@ -42,18 +42,14 @@ pub(crate) struct Node {
 impl v1::node_server::Node for Node {
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::Credentials>, Status> {
         let peer = peer_of(&request)?;
-        let csr = certus_wire::csr_of(&request.get_ref().csr).map_err(|error| refuse(&error))?;
+        let csr = certus_wire::csr_of(&request.get_ref().csr)?;
         let node = identity_of(&peer)?;
         let v1::RenewRequest { token, rule, .. } = request.get_ref();
         let state = &self.context.state;
-        let is_by_rule = !token.is_empty()
-            && state
-                .read(|view| certus_ca::admission(view, &node))
-                .map_err(|error| refuse(&error))?
-                .is_some();
+        let is_by_rule = !token.is_empty() && state.read(|view| certus_ca::admission(view, &node))?.is_some();
         let (from, public_key) = (peer.peer.cert, csr.public_key);
         let renewed = if is_by_rule {
-            let rule = optional_id("rule", rule).map_err(|error| refuse(&error))?;
+            let rule = optional_id("rule", rule)?;
             let application = Application {
                 proof: Proof::of(token),
                 role: node.role,
@@ -105,7 +101,7 @@ impl v1::node_server::Node for Node {
         let peer = peer_of(&request)?;
         let certified =
             programs::certify(&self.context, request.get_ref(), identity_of(&peer)?, &peer.peer).await;
-        certified.map(Response::new).map_err(|error| refuse(&error))
+        certified.map(Response::new).map_err(refuse)
     }
 
     async fn return_journal(
@@ -114,7 +110,7 @@ impl v1::node_server::Node for Node {
     ) -> Result<Response<v1::ReturnJournalReply>, Status> {
         let node = caller_of(&request)?;
         let reply = journal::take_back(&self.context, node, request.into_inner()).await;
-        reply.map(Response::new).map_err(|error| refuse(&error))
+        reply.map(Response::new).map_err(refuse)
     }
 
     async fn watch(
@@ -125,10 +121,10 @@ impl v1::node_server::Node for Node {
         let peer = peer_of(&request)?;
         let address = request.extensions().get::<Caller>().map(|caller| caller.address);
         if self.context.removed.is_cancelled() {
-            return Err(refuse(&removed_manager()));
+            return Err(refuse(removed_manager()));
         }
         if let Some(since) = self.context.contact.lost_since() {
-            return Err(refuse(&lost_contact(since)));
+            return Err(refuse(lost_contact(since)));
         }
         let refused = request.extensions().get::<RefusedWorker>().cloned();
         let mut reports = request.into_inner();
@@ -149,8 +145,7 @@ impl v1::node_server::Node for Node {
         let node_epoch = certus_wire::epoch(first.enforced.as_ref());
 
         let context = self.context.clone();
-        let journal =
-            journal::Sent::begin(&context, first.journal.as_ref()).await.map_err(|why| refuse(&why))?;
+        let journal = journal::Sent::begin(&context, first.journal.as_ref()).await.map_err(refuse)?;
         let kept = journal::note_kept(&context, &node, &first.kept.unwrap_or_default());
         let kept = journal::left_to_record(&context, &node, kept).await;
         let issuer = peer.peer.cert.issuer;

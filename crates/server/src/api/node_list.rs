@@ -47,7 +47,7 @@ impl Cluster {
                 Listing { view, request, filter, seen, standings: Standings::read(view, now)?, now };
             if request.worst_first { listing.worst_first() } else { listing.by_id() }
         });
-        read.map_err(|error| refuse(&error))
+        read.map_err(refuse)
     }
 }
 
@@ -154,7 +154,7 @@ pub(super) fn node_record(
 }
 
 pub(super) fn role(text: Option<&str>) -> Result<Option<Role>, Status> {
-    text.map(|role| parsed("role", role)).transpose().map_err(|error| refuse(&error))
+    text.map(|role| parsed("role", role)).transpose().map_err(refuse)
 }
 
 pub(super) fn non_empty(text: String) -> Option<String> {

@@ -30,7 +30,7 @@ pub(super) async fn certify(
             (ServiceHolder::Program { node, entry: entry.clone() }, profile(&request.profile)?)
         }
         Some(Holder::Workload(name)) => {
-            let workload = parsed("workload", name).map_err(|error| error.explain())?;
+            let workload = parsed("workload", name)?;
             (ServiceHolder::Workload { node, workload }, ServiceProfile::Mutual)
         }
         None => {
@@ -42,8 +42,7 @@ pub(super) async fn certify(
     };
     let now = context.state.now();
     let own_end = context.state.read(|view| certus_ca::dependents_end(view, &worker, now));
-    let not_after =
-        end(now, request.lifetime_secs).into_iter().chain(own_end.map_err(|error| error.explain())?).min();
+    let not_after = end(now, request.lifetime_secs).into_iter().chain(own_end?).min();
     let request = service_request(holder, profile, &request.csr, &request.names, not_after)?;
     // Nodes accept no certificate of a program.
     let is_workload = matches!(request.holder, ServiceHolder::Workload { .. });
@@ -52,7 +51,7 @@ pub(super) async fn certify(
     if issued.as_ref().is_err_and(is_forbidden) {
         context.services.record_refusal(request).await;
     }
-    Ok(v1::Certified { chain: issued.map_err(|error| error.explain())? })
+    Ok(v1::Certified { chain: issued? })
 }
 
 /// Issues a certificate that `operator` installs and renews.
@@ -63,9 +62,7 @@ pub(super) async fn sign(
 ) -> Result<v1::Certified, Diagnostic> {
     let subject = match &request.subject[..] {
         [] => Subject::empty(),
-        der => Subject::from_der(der)
-            .and_then(|subject| subject.well_formed())
-            .map_err(|error| error.explain())?,
+        der => Subject::from_der(der).and_then(|subject| subject.well_formed())?,
     };
     let (emails, names): (Vec<String>, _) =
         request.names.iter().cloned().partition(|name| name.starts_with(EMAIL));
@@ -74,14 +71,14 @@ pub(super) async fn sign(
     let now = context.state.now();
     let not_after = end(now, request.lifetime_secs);
     let request = service_request(holder, profile(&request.profile)?, &request.csr, &names, not_after)?;
-    let chain = issue(context, now, request, None).await.map_err(|error| error.explain())?;
+    let chain = issue(context, now, request, None).await?;
     Ok(v1::Certified { chain })
 }
 
 /// Refuses a certificate that only serves to renew: one that is not on record, or whose issuer is distrusted.
 /// A thief of an issuer's key can have made either.
 async fn require_current(context: &ManagerContext, node: &SpiffeId, peer: &Peer) -> Result<(), Diagnostic> {
-    let is_recorded = || context.state.read(|view| is_on_record(view, peer)).map_err(|error| error.explain());
+    let is_recorded = || context.state.read(|view| is_on_record(view, peer)).map_err(Diagnostic::from);
     // The worker may just have renewed at another manager.
     let is_recorded = is_recorded()? || (context.state.catch_up().await && is_recorded()?);
     let issuer = &peer.cert.issuer;
@@ -108,16 +105,9 @@ fn service_request(
     names: &[String],
     not_after: Option<UnixTime>,
 ) -> Result<ServiceRequest, Diagnostic> {
-    let public_key = csr_of(csr).map_err(|error| error.explain())?.public_key;
+    let public_key = csr_of(csr)?.public_key;
     let names = names.iter().map(|name| parsed("name", name)).collect::<Result<Vec<San>, _>>();
-    Ok(ServiceRequest {
-        holder,
-        names: names.map_err(|error| error.explain())?,
-        profile,
-        public_key,
-        not_after,
-        replaces: None,
-    })
+    Ok(ServiceRequest { holder, names: names?, profile, public_key, not_after, replaces: None })
 }
 
 fn end(now: UnixTime, lifetime_secs: u32) -> Option<UnixTime> {

@@ -97,18 +97,15 @@ impl v1::quorum_server::Quorum for Quorum {
     async fn enlist(&self, request: Request<v1::EnlistRequest>) -> Answer<v1::EnlistReply> {
         let node = caller_of(&request)?;
         let request = request.into_inner();
-        let csr = certus_wire::csr_of(&request.issuer_csr).map_err(|error| refuse(&error))?;
+        let csr = certus_wire::csr_of(&request.issuer_csr)?;
         // The log itself refuses the key of another issuer for nodes.
         let (state, key) = (&self.context.state, csr.public_key.hash());
         let is_of_other_kind = state.read(|view| {
             Ok(certus_ca::issuer(view, &key)?.is_none() && keys_on_record(view, state.now())?.contains(&key))
         });
-        if is_of_other_kind.map_err(|error| refuse(&error))? {
+        if is_of_other_kind? {
             let message = format!("another CA of the cluster has or had the key {}", key.short());
-            return Err(refuse(&certus_pki::Diagnostic::new(
-                certus_pki::error_code::ALREADY_EXISTS,
-                message,
-            )));
+            return Err(refuse(certus_pki::Diagnostic::new(certus_pki::error_code::ALREADY_EXISTS, message)));
         }
         let registration = RegistrationRequest {
             node,
@@ -119,15 +116,14 @@ impl v1::quorum_server::Quorum for Quorum {
             autolock: request.autolock,
             understands: request.understands,
         };
-        let enlisted =
-            self.context.registration.register(registration).await.map_err(|error| refuse(&error))?;
+        let enlisted = self.context.registration.register(registration).await.map_err(refuse)?;
         Ok(Response::new(enlisted))
     }
 
     async fn keys(&self, request: Request<v1::KeysRequest>) -> Answer<v1::KeysReply> {
         let node = caller_of(&request)?;
         let sealed = self.context.registration.keys_for(&node, &request.get_ref().public_key);
-        let (encapsulated, sealed) = sealed.map_err(|error| refuse(&error))?;
+        let (encapsulated, sealed) = sealed.map_err(refuse)?;
         Ok(Response::new(v1::KeysReply { encapsulated, sealed }))
     }
 
@@ -136,8 +132,7 @@ impl v1::quorum_server::Quorum for Quorum {
         // The caller passes on what an operator requested from it.
         let operator = request.by.parse().ok().zip(request.from.parse().ok());
         let operator = operator.map(|(node, address)| Requester { node: Some(node), address });
-        let retired = requester::serve(operator, self.context.removal.remove_if_leading(request)).await;
-        let retired = retired.map_err(|error| refuse(&error))?;
+        let retired = requester::serve(operator, self.context.removal.remove_if_leading(request)).await?;
         retired.map(Response::new).ok_or_else(|| Status::failed_precondition("this manager does not lead"))
     }
 
@@ -174,7 +169,7 @@ impl v1::quorum_server::Quorum for Quorum {
         let v1::RollCallRequest { applied, try_health, accept_clock, ref operator } = *request.get_ref();
         let refuses_operator =
             operator.as_ref().map_or(Ok(false), |check| unconfirmed::refuses(context, check));
-        let refuses_operator = refuses_operator.map_err(|error| refuse(&error))?;
+        let refuses_operator = refuses_operator.map_err(refuse)?;
         if accept_clock {
             // Its connection may be from the time when the clocks were ahead.
             let caller = request.extensions().get::<super::Caller>();
@@ -203,17 +198,17 @@ impl v1::quorum_server::Quorum for Quorum {
             request.into_inner(),
         )
         .await;
-        reply.map(Response::new).map_err(|error| refuse(&error))
+        reply.map(Response::new).map_err(refuse)
     }
 
     async fn waiting(&self, request: Request<v1::WaitingRequest>) -> Answer<v1::WaitingList> {
         self.context.approval_queue.refuse(&request.get_ref().refuse);
-        let waiting = crate::approvals::waiting_here(&self.context).await.map_err(|error| refuse(&error))?;
+        let waiting = crate::approvals::waiting_here(&self.context).await.map_err(refuse)?;
         Ok(Response::new(v1::WaitingList { waiting, ..Default::default() }))
     }
 
     async fn restored_here(&self, _request: Request<v1::RestoredRequest>) -> Answer<v1::Restored> {
-        super::restored::here(&self.context).map(Response::new).map_err(|error| refuse(&error))
+        super::restored::here(&self.context).map(Response::new).map_err(refuse)
     }
 
     async fn flows_here(&self, request: Request<v1::ListFlowsRequest>) -> Answer<v1::FlowList> {
@@ -221,7 +216,7 @@ impl v1::quorum_server::Quorum for Quorum {
     }
 
     async fn report_here(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeReport> {
-        let node = certus_wire::parsed("name", &request.get_ref().name).map_err(|error| refuse(&error))?;
+        let node = certus_wire::parsed("name", &request.get_ref().name)?;
         Ok(Response::new(self.context.reports.of(&node)))
     }
 
@@ -260,7 +255,7 @@ impl Quorum {
             let newer = peer.map(|peer| is_newer_than_state(view, &peer.peer)).transpose()?;
             Ok((certus_ca::managers(view)?, newer.unwrap_or_default()))
         });
-        let (managers, newer) = read.map_err(|error| refuse(&error))?;
+        let (managers, newer) = read?;
         may_send_as(&managers, &node, sender, newer).map_err(Status::permission_denied)
     }
 

@@ -57,7 +57,7 @@ pub(super) fn here(context: &ManagerContext) -> Result<v1::Restored, Diagnostic>
             ..v1::Restored::default()
         })
     });
-    read.map_err(|error| error.explain())
+    read.map_err(Diagnostic::from)
 }
 
 /// Returns the unrecorded certificates and the nodes' reports of all managers that answer.
@@ -141,11 +141,11 @@ pub(super) fn state(
         }
         Ok(Some(state))
     });
-    let Some(state) = read.map_err(|error| error.explain())? else { return Ok(None) };
+    let Some(state) = read? else { return Ok(None) };
     let expected = NODES_RETURN_WITHIN.saturating_sub(context.former_managers.started.elapsed());
     Ok(Some(v1::RestoreState {
         expected_secs: u32::try_from(expected.as_secs()).unwrap_or(0),
-        unlisted: context.revocation_lists.never_listed().map_err(|error| error.explain())?,
+        unlisted: context.revocation_lists.never_listed()?,
         former: context.former_managers.found(),
         ..state
     }))

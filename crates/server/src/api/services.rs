@@ -39,11 +39,11 @@ pub(super) async fn create_token(
 ) -> Result<v1::ServiceToken, Diagnostic> {
     let explain = |error: StateError| error.explain();
     let names = request.sans.iter().map(|san| parsed("san", san)).collect::<Result<Vec<TokenName>, _>>();
-    let (names, ranges) = TokenName::split(names.map_err(|error| error.explain())?);
+    let (names, ranges) = TokenName::split(names?);
     let options = TokenOptions { ranges, has_secret_url: request.secret_url };
     let until_revoked = request.until_revoked;
     // A token is useless without an issuer for services.
-    context.services.ensure().await.map_err(|error| error.explain())?;
+    context.services.ensure().await?;
     let mut id = [0; 6];
     let no_randomness =
         |_| Diagnostic::new(error_code::UNAVAILABLE, "the system's random number generator failed");
@@ -63,10 +63,10 @@ pub(super) async fn create_token(
     let mut created =
         v1::ServiceToken { id: id.to_vec(), expires_at: expires_at.secs(), ..v1::ServiceToken::default() };
     if request.secret_url {
-        let key = context.services.url_secret(&token).map_err(|error| error.explain())?;
+        let key = context.services.url_secret(&token)?;
         created.secret_path = format!("/acme/{}", SecretUrl::new(token, &key).resource("directory"));
     } else {
-        let key = context.services.token_secret(&token).map_err(|error| error.explain())?;
+        let key = context.services.token_secret(&token)?;
         created.hmac_key = Base64UrlUnpadded::encode_string(&key[..]);
     }
     info!(%token, %by, %expires_at, "EAB credentials created");
@@ -86,7 +86,7 @@ pub(super) async fn create_token(
 async fn not_ready(context: &ManagerContext) -> Result<Vec<String>, Diagnostic> {
     let begin = Instant::now();
     loop {
-        let waiting = context.services.not_ready().map_err(|error| error.explain())?;
+        let waiting = context.services.not_ready()?;
         let port_was_tried = context.acme.get().is_some() || context.public_port_fault.lock().is_some();
         if (waiting.is_empty() && port_was_tried) || begin.elapsed() >= READY_WITHIN {
             return Ok(waiting);
@@ -106,14 +106,14 @@ pub(super) fn tokens(
         let page = service_tokens(view, after.as_ref(), limit)?;
         Ok((tokens_to_wire(view, page.items.into_iter().map(AnyToken::Service))?, page.next))
     });
-    let (tokens, next) = page.map_err(|error| error.explain())?;
+    let (tokens, next) = page?;
     let next = next.map_or_else(Vec::new, |next| [SERVICES, next.as_bytes()].concat());
     Ok(Some(v1::TokenList { tokens, next }))
 }
 
 /// Returns the cursor after the last token for a node, if there are tokens for services.
 pub(super) fn after_tokens(context: &ManagerContext) -> Result<Vec<u8>, Diagnostic> {
-    let first = context.state.read(|view| service_tokens(view, None, 1)).map_err(|error| error.explain())?;
+    let first = context.state.read(|view| service_tokens(view, None, 1))?;
     Ok(if first.items.is_empty() { Vec::new() } else { SERVICES.to_vec() })
 }
 
@@ -147,7 +147,7 @@ pub(super) fn accounts(
         }
         Ok(v1::AccountList { accounts, next: cursor(page.next) })
     });
-    read.map_err(|error| error.explain())
+    read.map_err(Diagnostic::from)
 }
 
 /// Deactivates an ACME account at an operator's request.
@@ -157,7 +157,7 @@ pub(super) async fn deactivate(context: &ManagerContext, id: &str, by: SpiffeId)
     })?;
     let command =
         ServiceCommand::ChangeAccount { account, change: AccountChange::Deactivate, by: by.clone() };
-    context.services.propose(command).await.map_err(|error| error.explain())?;
+    context.services.propose(command).await?;
     info!(%account, %by, "ACME account deactivated");
     Ok(())
 }
@@ -181,10 +181,7 @@ pub(super) async fn request_renewal(
         )
         .hint("issue it again, and install it: certus cert sign --cluster, or certus cert issue --cluster"));
     }
-    let mut certs = context
-        .state
-        .scan(|view| kept_by_workers(view, name, context.state.now()))
-        .map_err(|error| error.explain())?;
+    let mut certs = context.state.scan(|view| kept_by_workers(view, name, context.state.now()))?;
     certs.insert(cert.cert);
     for (done, cert) in certs.into_iter().enumerate() {
         let requested =
@@ -252,7 +249,7 @@ pub(super) fn certs(
         }
         Ok(v1::CertList { services, next: cursor(page.next), ..v1::CertList::default() })
     });
-    read.map_err(|error| error.explain())
+    read.map_err(Diagnostic::from)
 }
 
 /// Converts a service's certificate to the protocol's message.

@@ -308,3 +308,5 @@ impl Explain for BackupError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(BackupError);

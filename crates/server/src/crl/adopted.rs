@@ -2,7 +2,7 @@
 
 use certus_ca::ListingCa;
 use certus_ca::journal::recent_restores;
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::renewal::overdue_at;
 use certus_pki::{CertId, Crl, RevokedCert, Serial, Sha256, SpiffeId, error_code};
 
@@ -49,16 +49,15 @@ impl RevocationLists {
 
     /// Returns the CAs whose CRL is missing, lacks a revocation, or is in the last third of its lifetime, each with that reason.
     pub(crate) fn adopted_due(&self) -> Result<Vec<String>, Diagnostic> {
-        let catalogue = self.last_catalogue().map_err(|error| error.explain())?;
+        let catalogue = self.last_catalogue()?;
         let now = self.managers.state.now();
         let mut due = Vec::new();
-        for ca in self.without_key(&catalogue).map_err(|error| error.explain())? {
+        for ca in self.without_key(&catalogue)? {
             let Some(list) = self.store.list(&ca.key_hash) else {
                 due.push(format!("{}: no CRL", ca.certificate.subject));
                 continue;
             };
-            let unlisted =
-                self.first_valid(ca, certus_ca::unlisted(ca, &list.long)).map_err(|error| error.explain())?;
+            let unlisted = self.first_valid(ca, certus_ca::unlisted(ca, &list.long))?;
             let why = match list.long.next_update.filter(|end| *end < ca.certificate.not_after) {
                 Some(end) if end < now => Some(format!("expired at {end}")),
                 Some(end) if overdue_at(list.long.this_update, end) <= now => {
@@ -112,8 +111,8 @@ impl RevocationLists {
         lists: Vec<Crl>,
         supply: Supply,
     ) -> Result<Vec<SignedList>, Diagnostic> {
-        let catalogue = self.catalogue().map_err(|error| error.explain())?;
-        let cas = self.without_key(&catalogue).map_err(|error| error.explain())?;
+        let catalogue = self.catalogue()?;
+        let cas = self.without_key(&catalogue)?;
         let mut accepted = Vec::new();
         for list in lists {
             let Some(ca) = cas.iter().find(|ca| list.check_signed_by(&ca.certificate).is_ok()) else {
@@ -127,7 +126,7 @@ impl RevocationLists {
             };
             let now = self.managers.state.now();
             let at = if supply == Supply::Returned { now.min(list.this_update) } else { now };
-            list.check_current(at).map_err(|error| error.explain())?;
+            list.check_current(at)?;
             if !list.is_for_all() {
                 return Err(refused("is a delta CRL, or covers only a part of its certificates"));
             }
@@ -135,7 +134,7 @@ impl RevocationLists {
             let is_published = |serial| last.as_ref().is_some_and(|last| last.long.entry(serial).is_some());
             let lacking = certus_ca::unlisted(ca, &list)
                 .filter(|one| supply == Supply::Added || is_published(&one.serial));
-            if let Some((serial, name)) = self.first_valid(ca, lacking).map_err(|error| error.explain())? {
+            if let Some((serial, name)) = self.first_valid(ca, lacking)? {
                 let why =
                     refused("lacks a revocation").fact("certificate", format!("{name}, serial {serial}"));
                 return Err(why.hint("revoke it at that CA too, and sign a new CRL"));

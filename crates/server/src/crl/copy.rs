@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use certus_ca::ListingCa;
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{CertId, Crl, Sha256, SpiffeId, error_code};
 use certus_raft::MemberId;
 use certus_wire::v1;
@@ -190,7 +190,7 @@ impl RevocationLists {
         }
         // The sender may have applied an entry that adds a CA, or changes the responder's key.
         self.managers.state.catch_up().await;
-        let catalogue = self.catalogue().map_err(|error| error.explain())?;
+        let catalogue = self.catalogue()?;
         let mut knows_all = true;
         for list in &answer.lists {
             let Some(ca) = catalogue.cas.iter().find(|ca| ca.key_hash.as_bytes()[..] == list.ca) else {
@@ -198,8 +198,8 @@ impl RevocationLists {
                 continue;
             };
             let verified = |der: &[u8]| {
-                let crl = Crl::from_der(der).map_err(|error| error.explain())?;
-                crl.check_signed_by(&ca.certificate).map_err(|error| error.explain())?;
+                let crl = Crl::from_der(der)?;
+                crl.check_signed_by(&ca.certificate)?;
                 Ok::<Crl, Diagnostic>(crl)
             };
             let short = (!list.short_der.is_empty()).then(|| verified(&list.short_der)).transpose()?;

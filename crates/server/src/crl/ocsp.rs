@@ -9,7 +9,6 @@ use std::time::Duration;
 use certus_ca::ListingCa;
 use certus_ca::store::{StoreError, View};
 use certus_pki::defaults::BACKDATE;
-use certus_pki::diagnostic::Explain;
 use certus_pki::ocsp::{AskedCert, OcspFailure, OcspRequest, OcspResponder, OcspStatus};
 use certus_pki::{CertId, Certificate, Diagnostic, Lifetime, Sha256, UnixTime};
 
@@ -52,10 +51,10 @@ impl RevocationLists {
         request: &OcspRequest,
         contact: &Contact,
     ) -> Result<SignedStatus, Unanswered> {
-        let mut catalogue = self.last_catalogue().map_err(|error| error.explain())?;
+        let mut catalogue = self.last_catalogue().map_err(Diagnostic::from)?;
         if issuer_of(&catalogue, request).is_none() {
             // The issuer may be newer than the cached catalogue.
-            catalogue = self.catalogue().map_err(|error| error.explain())?;
+            catalogue = self.catalogue().map_err(Diagnostic::from)?;
         }
         let issuer = issuer_of(&catalogue, request).ok_or(OcspFailure::Unauthorized)?;
         let certificate = self.responder_of(issuer).await.ok_or(OcspFailure::TryLater)?;
@@ -68,7 +67,7 @@ impl RevocationLists {
             let statuses = request.certs.iter().map(|cert| status_of(view, issuer.key_hash, cert));
             statuses.collect::<Result<Vec<_>, _>>()
         });
-        let statuses = statuses.map_err(|error| error.explain())?;
+        let statuses = statuses.map_err(Diagnostic::from)?;
         // A revocation is final, so reporting it needs no contact with a majority.
         let is_final = statuses.iter().all(|status| matches!(status, OcspStatus::Revoked { .. }));
         let confirmed_at = || contact.known_at(now).filter(|_| self.require_complete(&catalogue).is_ok());
@@ -77,9 +76,8 @@ impl RevocationLists {
             times(known_at, now).filter(|_| certificate.not_after > now).ok_or(OcspFailure::TryLater)?;
         let responder = OcspResponder { certificate: &certificate.der, key };
         let chain = catalogue.chains.get(&issuer.key_hash).map_or(&[][..], Vec::as_slice);
-        let der = responder
-            .answer_with_chain(request, &statuses, times, now, chain)
-            .map_err(|error| error.explain())?;
+        let der =
+            responder.answer_with_chain(request, &statuses, times, now, chain).map_err(Diagnostic::from)?;
         Ok(SignedStatus { der, produced_at: now, this_update: times.0, next_update: times.1 })
     }
 

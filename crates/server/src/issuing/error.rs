@@ -51,3 +51,5 @@ impl Explain for MaintenanceError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(MaintenanceError);

@@ -431,3 +431,5 @@ impl Explain for InitError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(InitError);

@@ -213,3 +213,5 @@ impl Explain for IssueError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(IssueError);

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use certus_ca::{Acceptance, Holder, ServiceHolder, ServiceProfile, ServiceRequest, Standing};
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{CertId, Certificate, KeyType, PrivateKey, San, Signer, UnixTime, error_code, host_port};
 use certus_runtime::renewal_schedule::{renewal_due, retry_after, time_until};
 use rustls::ServerConfig;
@@ -99,7 +99,7 @@ impl PortCertificate {
 
     /// Issues a certificate for a new key, and uses it.
     async fn issue(&self) -> Result<Issued, Diagnostic> {
-        let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
+        let key = PrivateKey::generate(KeyType::P256)?;
         let names = self.permitted_names();
         for name in self.names.iter().filter(|name| !names.contains(name) && !certus_ca::is_loopback(name)) {
             let (code, hint) = (
@@ -116,9 +116,9 @@ impl PortCertificate {
             not_after: None,
             replaces: None,
         };
-        let (cert, leaf) = self.services.issue(request).await.map_err(|error| error.explain())?;
-        let renew_at = renewal_due(&Certificate::from_der(&leaf).map_err(|error| error.explain())?, 0);
-        let chain = self.services.chain_of(&cert, leaf).map_err(|error| error.explain())?;
+        let (cert, leaf) = self.services.issue(request).await?;
+        let renew_at = renewal_due(&Certificate::from_der(&leaf)?, 0);
+        let chain = self.services.chain_of(&cert, leaf)?;
         self.acceptor.send_replace(Some(acceptor(&key, &chain)?));
         let is_best_possible = self.standing(&cert).is_some_and(|standing| standing.renew_now.is_some());
         Ok(Issued { key, names, cert, chain, renew_at, is_best_possible })
@@ -153,7 +153,7 @@ impl PortCertificate {
     /// Returns the certificate with its newest chain.
     fn chain_of(&self, issued: &Issued) -> Result<Vec<Vec<u8>>, Diagnostic> {
         let leaf = issued.chain.first().cloned().unwrap_or_default();
-        self.services.chain_of(&issued.cert, leaf).map_err(|error| error.explain())
+        self.services.chain_of(&issued.cert, leaf).map_err(Diagnostic::from)
     }
 }
 
@@ -164,7 +164,7 @@ fn acceptor(key: &PrivateKey, chain: &[Vec<u8>]) -> Result<TlsAcceptor, Diagnost
         Diagnostic::new(error_code::OWN_CERTIFICATE, "rustls does not accept the certificate")
             .fact("because", error)
     };
-    let document = key.to_pkcs8_der().map_err(|error| error.explain())?;
+    let document = key.to_pkcs8_der()?;
     let document = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(document.to_vec()));
     let chain = chain.iter().map(|der| CertificateDer::from(der.clone())).collect();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());

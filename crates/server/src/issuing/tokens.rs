@@ -2,7 +2,7 @@
 
 use aws_lc_rs::rand::fill;
 use certus_ca::{Command, CreateToken, Inheritance, LifeCycleCommand, Terms};
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Grant, JoinToken, Lifetime, NodeId, Role, SpiffeId, TokenId, error_code};
 
 use crate::state::replicated_state::{ReplicatedState, StateError};
@@ -55,7 +55,7 @@ pub(crate) async fn replacing_token(
     let mut secret = [0; JoinToken::HALF];
     fill(&mut secret)
         .map_err(|_| Diagnostic::new(error_code::UNAVAILABLE, "the system gave no randomness"))?;
-    let root = state.read(|view| certus_ca::signing_root(view)).map_err(|error| error.explain())?;
+    let root = state.read(|view| certus_ca::signing_root(view))?;
     let root = root.ok_or_else(|| Diagnostic::new(error_code::NOT_FOUNDED, "no root is trusted here"))?;
     let token = JoinToken::new(secret, &root.key_hash);
     let mut create = CreateToken {
@@ -70,9 +70,8 @@ pub(crate) async fn replacing_token(
         grant: if role == Role::Client { Grant::Admin } else { Grant::None },
         by: own.clone(),
     };
-    let kept = inherit(state, &mut create, false).map_err(|error| error.explain())?;
-    let created = state.propose(&Command::CreateToken(create.clone())).await;
-    created.map_err(|refused| refused.explain())?;
-    record_terms(state, &create, kept.terms).await.map_err(|refused| refused.explain())?;
+    let kept = inherit(state, &mut create, false)?;
+    state.propose(&Command::CreateToken(create.clone())).await?;
+    record_terms(state, &create, kept.terms).await?;
     Ok(token)
 }

@@ -148,6 +148,8 @@ impl Explain for TransferError {
     }
 }
 
+certus_pki::into_diagnostic!(TransferError);
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -228,5 +228,7 @@ impl Explain for LockError {
     }
 }
 
+certus_pki::into_diagnostic!(LockError);
+
 #[cfg(test)]
 mod tests;

@@ -221,6 +221,8 @@ impl Explain for SealError {
     }
 }
 
+certus_pki::into_diagnostic!(SealError);
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use certus_ca::IssuerPurpose;
 use certus_ca::store::{StoreError, View};
 use certus_hsm::{CaKey, KeyPlace, KeyUri, TokenKey};
-use certus_pki::{ClusterName, Diagnostic, Explain, KeyType, PublicKey, Sha256, UnixTime};
+use certus_pki::{ClusterName, Diagnostic, KeyType, PublicKey, Sha256, UnixTime};
 use certus_raft::storage::blocking;
 use certus_wire::v1;
 use certus_wire::v1::root_key_request::Action;
@@ -144,7 +144,7 @@ impl ManagerDir {
         key_type: KeyType,
     ) -> Result<v1::TokenKey, Diagnostic> {
         let key = CaKey::create(&KeyPlace::Beside(root.uri().clone()), key_type)?;
-        self.attach_root(key.in_token().expect("its place is a token")).map_err(|error| error.explain())
+        self.attach_root(key.in_token().expect("its place is a token")).map_err(Diagnostic::from)
     }
 
     /// Generates the key of the next root in the token of `root`, at whichever manager has that.
@@ -164,8 +164,8 @@ impl ManagerDir {
 
     /// Returns the key of a root that some manager has in a token.
     pub(crate) fn root_named(&self, key: &v1::TokenKey) -> Result<SigningKey, Diagnostic> {
-        let public = PublicKey::from_spki_der(&key.public_key).map_err(|error| error.explain())?;
-        self.root_in_token(TokenKey::new(key.uri.parse()?, public)).map_err(|error| error.explain())
+        let public = PublicKey::from_spki_der(&key.public_key)?;
+        self.root_in_token(TokenKey::new(key.uri.parse()?, public)).map_err(Diagnostic::from)
     }
 
     pub(super) fn root_in_token(&self, named: TokenKey) -> Result<SigningKey, KeysError> {

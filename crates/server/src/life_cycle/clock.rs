@@ -36,13 +36,13 @@ pub struct AcceptedClocks {
 /// Accepts the clocks of all managers that answer. `by` is an admin, or this manager.
 pub(crate) async fn accept(context: &ManagerContext, by: &SpiffeId) -> Result<AcceptedClocks, Diagnostic> {
     let state = &context.state;
-    let before = state.cluster_time().map_err(|error| error.explain())?;
+    let before = state.cluster_time()?;
     warn!(%by, now = %state.now(), "an operator has accepted the managers' clocks");
     state.replica.accept_clock();
     let until = Instant::now() + LEADER_WITHIN;
     loop {
         let request = v1::RollCallRequest { accept_clock: true, ..Default::default() };
-        context.managers.poll_with(request).await.map_err(|error| error.explain())?;
+        context.managers.poll_with(request).await?;
         let has_leader = state.catch_up().await;
         let outcome = match state.signing_time() {
             Ok(now) if has_leader => {
@@ -91,7 +91,7 @@ pub async fn accept_clock_of_stopped(data_dir: &Path, clock: Clock) -> Result<Ac
     let set_back_from: Result<_, StateError> = set_back.await;
     // The log has the change, whatever happens here.
     let _ = state.replica.shutdown().await;
-    Ok(AcceptedClocks { now: now.secs(), set_back_from: set_back_from.map_err(|error| error.explain())? })
+    Ok(AcceptedClocks { now: now.secs(), set_back_from: set_back_from? })
 }
 
 /// Returns the route `POST /clock/accept`, for operators whom certificates from the future lock out.

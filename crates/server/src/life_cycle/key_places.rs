@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use certus_ca::{IssuerPurpose, IssuerState, IssuerView, LifeCycleCommand};
 use certus_client::view::effects::revoke_intermediates;
 use certus_hsm::{KeyUri, TokenKey};
-use certus_pki::{Diagnostic, Explain, error_code};
+use certus_pki::{Diagnostic, error_code};
 use certus_wire::status::explanation_to_wire;
 use certus_wire::v1;
 use tracing::{debug, error, info, warn};
@@ -197,7 +197,7 @@ async fn abandon_misplaced(context: &ManagerContext) -> Result<bool, Diagnostic>
             context.revocation_lists.settle().await;
             abandon(context, &issuer, key.in_own_token().is_none_or(|key| key.check().is_ok())).await?;
         }
-        dir.forget_abandoned_issuer(issuer.purpose, &issuer.key_hash).map_err(|error| error.explain())?;
+        dir.forget_abandoned_issuer(issuer.purpose, &issuer.key_hash)?;
         info!(issuer = %issuer.key_hash.short(), key = key.location_text(), "an intermediate CA retires, because the keys of this manager have moved");
         if context
             .publisher
@@ -237,7 +237,7 @@ async fn follow_former_tokens(context: &ManagerContext) -> Result<(), Diagnostic
 async fn abandon(context: &ManagerContext, issuer: &IssuerView, signs_lists: bool) -> Result<(), Diagnostic> {
     let by = context.identity.clone();
     let command = LifeCycleCommand::AbandonIssuer { issuer: issuer.key_hash, signs_lists, by };
-    context.state.propose(&command.into()).await.map(drop).map_err(|error| error.explain())
+    context.state.propose(&command.into()).await.map(drop).map_err(Diagnostic::from)
 }
 
 /// Returns the trusted issuers that are `wanted`, and whose keys this manager has. It reads each key from the disk.
@@ -245,10 +245,7 @@ fn own_issuers(
     context: &ManagerContext,
     wanted: impl Fn(&IssuerView) -> bool,
 ) -> Result<Vec<(IssuerView, SigningKey)>, Diagnostic> {
-    let issuers = context
-        .state
-        .read(|view| certus_ca::all_issuers(view, context.state.now()))
-        .map_err(|error| error.explain())?;
+    let issuers = context.state.read(|view| certus_ca::all_issuers(view, context.state.now()))?;
     let with_key = |issuer: IssuerView| {
         let key = context.dir.issuer_key(issuer.purpose, &context.identity.cluster, &issuer.key_hash).ok()?;
         Some((issuer, key))

@@ -60,8 +60,7 @@ fn try_issuing(
 ) -> Result<(), Diagnostic> {
     let issuing = context.issuance.key();
     check_validity("nodes", issuing.issuer.certificate(), cluster, root, now)?;
-    let issuers =
-        context.state.read(|view| certus_ca::all_issuers(view, now)).map_err(|error| error.explain())?;
+    let issuers = context.state.read(|view| certus_ca::all_issuers(view, now))?;
     let signs_services =
         |one: &IssuerView| one.purpose == IssuerPurpose::Services && one.state == IssuerState::Signing;
     let is_needed = || context.state.read(|view| certus_ca::serves_services(view)).unwrap_or(true);
@@ -93,8 +92,8 @@ fn try_issuing(
     let Some(own) = snapshot.identity() else { return Ok(()) };
     let plan =
         cluster.settings.plan(context.identity.clone(), own.leaf().public_key.clone(), Vec::new(), now);
-    let form = context.state.read(|view| certus_ca::node_subject(view)).map_err(|error| error.explain())?;
-    let leaf = issuing.sign(&plan, form, None).map_err(|error| error.explain())?;
+    let form = context.state.read(|view| certus_ca::node_subject(view))?;
+    let leaf = issuing.sign(&plan, form, None)?;
     let chain = context.trust.current_chain(&[leaf, issuing.issuer.certificate().der.clone()]);
     verify_peer(&chain, snapshot.bundle(), now, Purpose::Client).map(drop).map_err(|rejection| {
         Diagnostic::new(rejection.explain().code, format!("nodes would refuse its certificates: {rejection}")).hint(

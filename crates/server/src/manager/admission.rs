@@ -27,13 +27,7 @@ impl Manager {
     /// # Errors
     /// The record cannot be read.
     pub fn namespaces(&self) -> Result<std::collections::BTreeSet<String>, Diagnostic> {
-        let rules = self
-            .context
-            .admission
-            .candidates()
-            .map_err(|error| error.explain())?
-            .into_iter()
-            .map(|one| one.rule);
+        let rules = self.context.admission.candidates()?.into_iter().map(|one| one.rule);
         let claims = rules.filter(certus_ca::AdmissionRule::is_for_pods).flat_map(|rule| rule.claims);
         Ok(claims.filter(|one| one.claim == "namespace").flat_map(|one| one.values).collect())
     }
@@ -44,7 +38,7 @@ impl Manager {
     /// The record cannot be read.
     pub fn knows_root(&self, key_hash: &Sha256) -> Result<bool, Diagnostic> {
         let known = self.context.state.read(|view| certus_ca::root(view, key_hash));
-        known.map(|root| root.is_some()).map_err(|error| error.explain())
+        known.map(|root| root.is_some()).map_err(Diagnostic::from)
     }
 
     /// Creates a join token for a manager that is new or has lost its data. Call this on the leader: only the
@@ -55,7 +49,7 @@ impl Manager {
     /// now.
     pub async fn manager_token(&self, id: NodeId, ttl: Lifetime) -> Result<JoinToken, Diagnostic> {
         let node = SpiffeId { id, ..self.context.identity.clone() };
-        if self.context.managers.has_contact(&node).map_err(|error| error.explain())? {
+        if self.context.managers.has_contact(&node)? {
             let message = format!("{} runs, and its token would replace it", node.id);
             return Err(Diagnostic::new(error_code::ID_IN_USE, message));
         }
@@ -87,7 +81,7 @@ impl Manager {
     /// Fails if a manager was removed as compromised, until an operator has brought it back: it may know how
     /// to request tokens in the place of others.
     fn check_not_compromised(&self) -> Result<(), Diagnostic> {
-        let removed = self.context.state.read(|view| compromised(view)).map_err(|error| error.explain())?;
+        let removed = self.context.state.read(|view| compromised(view))?;
         let Some(SpiffeId { id, .. }) = removed else { return Ok(()) };
         let message = format!(
             "{id} was removed as compromised: until it has joined again, only operators create tokens"

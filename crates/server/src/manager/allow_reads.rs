@@ -64,7 +64,7 @@ fn active_operator(context: &ManagerContext, id: &str) -> Result<SpiffeId, Diagn
     };
     let id = id.parse().map_err(|_| unknown())?;
     let operator = SpiffeId { role: Role::Client, id, ..context.identity.clone() };
-    let log = context.state.replay_log().map_err(|error| error.explain())?;
+    let log = context.state.replay_log()?;
     let record =
         certus_ca::node(&log.whole, &operator).map_err(|error| StateError::Store(error).explain())?;
     let is_active =

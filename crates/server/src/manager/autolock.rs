@@ -213,7 +213,7 @@ async fn change(State(autolock): State<Arc<Autolock>>, Path(change): Path<String
 
 impl Autolock {
     fn is_on(&self) -> Result<bool, Diagnostic> {
-        let stored = self.dir.stored_cluster_key().map_err(|error| error.explain())?;
+        let stored = self.dir.stored_cluster_key()?;
         Ok(matches!(stored, StoredKey::Locked(_)))
     }
 
@@ -236,9 +236,8 @@ impl Autolock {
                 return Err(Diagnostic::new(error_code::BAD_MESSAGE, "autolock can be on, off or rotated"));
             }
         };
-        let key = self.dir.cluster_key().map_err(|error| error.explain())?;
-        let written = blocking(|| self.dir.write_cluster_key(&self.managers.own.cluster, &key, lock));
-        written.map_err(|error| error.explain())?;
+        let key = self.dir.cluster_key()?;
+        blocking(|| self.dir.write_cluster_key(&self.managers.own.cluster, &key, lock))?;
         // Lock or unlock the manager's TLS key too. If that fails, the next start completes it.
         if let Err(error) = blocking(|| self.files.set_lock(lock.is_some())) {
             warn!(why = %error.explain(), "the manager's TLS key keeps its previous protection until the next start");

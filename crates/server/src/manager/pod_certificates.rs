@@ -4,7 +4,7 @@
 
 use certus_ca::{ServiceHolder, ServiceProfile, ServiceRequest};
 use certus_pki::defaults::POD_BACKDATE;
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::jwt::ServiceAccount;
 use certus_pki::{Certificate, Lifetime, PublicKey, San, Validity, error_code};
 use tracing::info;
@@ -44,7 +44,7 @@ impl Manager {
     /// # Errors
     /// There is no issuer and the root's key is offline.
     pub async fn prepare_for_pods(&self) -> Result<(), Diagnostic> {
-        self.context.services.ensure().await.map_err(|error| error.explain())
+        self.context.services.ensure().await.map_err(Diagnostic::from)
     }
 
     /// Issues a certificate for servers and clients, after [`prepare_for_pods`](Manager::prepare_for_pods).
@@ -55,7 +55,7 @@ impl Manager {
     pub async fn issue_to_pod(&self, order: PodOrder) -> Result<PodCertificate, Diagnostic> {
         let state = &self.context.state;
         let services = &self.context.services;
-        let cluster = state.read(|view| certus_ca::cluster(view)).map_err(|error| error.explain())?;
+        let cluster = state.read(|view| certus_ca::cluster(view))?;
         let lifetime = cluster.map_or(LIFETIME_MIN, |cluster| cluster.settings.leaf_lifetime);
         if lifetime < LIFETIME_MIN {
             let message = "the certificates of this cluster expire too soon for Kubernetes";
@@ -73,11 +73,11 @@ impl Manager {
             not_after: Some(now.minus(POD_BACKDATE).plus(lifetime.min(order.lifetime_max))),
             replaces: None,
         };
-        let (cert, der) = services.issue_at(now, request, None).await.map_err(|error| error.explain())?;
-        let leaf = Certificate::from_der(&der).map_err(|error| error.explain())?;
+        let (cert, der) = services.issue_at(now, request, None).await?;
+        let leaf = Certificate::from_der(&der)?;
         info!(pod, serial = %cert.serial, not_after = %leaf.not_after, "a pod gets a certificate");
         Ok(PodCertificate {
-            chain: services.chain_of(&cert, der).map_err(|error| error.explain())?,
+            chain: services.chain_of(&cert, der)?,
             validity: Validity { not_before: leaf.not_before, not_after: leaf.not_after },
         })
     }

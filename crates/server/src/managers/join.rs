@@ -392,3 +392,5 @@ impl Explain for JoinManagerError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(JoinManagerError);

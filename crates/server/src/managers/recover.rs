@@ -138,7 +138,7 @@ pub(crate) async fn open_only_voter(
     data_dir: &Path,
     clock: Clock,
 ) -> Result<(ReplicatedState, SpiffeId, NodeDir), Diagnostic> {
-    let stopped = StoppedManager::open(data_dir).map_err(|error| error.explain())?;
+    let stopped = StoppedManager::open(data_dir)?;
     let read = || {
         let is_alone = group(&stopped.storage)?.voters.into_iter().eq([stopped.member]);
         let manager = stopped.identity(&stopped.replay()?.whole).map_err(RecoverError::Store)?;
@@ -149,7 +149,7 @@ pub(crate) async fn open_only_voter(
         let why = Diagnostic::new(error_code::NOT_RUNNING, "this manager does not run, and has other voters");
         return Err(why.hint("start a quorum of the managers, and repeat this"));
     }
-    let (state, lock) = stopped.start_alone(clock).await.map_err(|error| error.explain())?;
+    let (state, lock) = stopped.start_alone(clock).await?;
     Ok((state, manager, lock))
 }
 
@@ -331,6 +331,8 @@ impl Explain for RecoverError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(RecoverError);
 
 #[cfg(test)]
 mod tests;

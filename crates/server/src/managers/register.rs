@@ -146,3 +146,5 @@ impl Explain for RegisterError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(RegisterError);

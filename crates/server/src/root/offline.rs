@@ -153,46 +153,45 @@ impl OfflineRoot {
     /// Exports the root's key encrypted with `passphrase`, in a form that `certus key` and openssl read. For a key
     /// in a token, returns its URI.
     fn export(&self, passphrase: &Passphrase) -> Result<Value, Diagnostic> {
-        let (cluster, root) = self.issuers.signing_root().map_err(|error| error.explain())?;
+        let (cluster, root) = self.issuers.signing_root()?;
         if root.awaits_lists {
             let message =
                 "the new root can sign its intermediate CAs only after applications have loaded its CRL";
             return Err(Diagnostic::new(error_code::ROOT_ROTATION, message)
                 .hint("try again then; `certus cluster status` names the workers that it waits for"));
         }
-        let key = self.root_key(&cluster, &root).map_err(|error| error.explain())?;
+        let key = self.root_key(&cluster, &root)?;
         let Some(key) = key.in_memory() else {
             return Ok(json!({ "root": root.key_hash.to_string(), "uri": key.location_text() }));
         };
-        let pem = blocking(|| key.to_encrypted_pem(passphrase)).map_err(|error| error.explain())?;
+        let pem = blocking(|| key.to_encrypted_pem(passphrase))?;
         warn!(root = %root.key_hash.short(), "the root's key was exported, encrypted, at the admin socket");
         // While a rotation can be undone, a file may have the only key of the former root.
         let former = self.managers.state.read(|view| {
             let replaced = certus_ca::root_rotation(view)?.and_then(|rotation| rotation.replaced);
             replaced.map_or(Ok(None), |replaced| certus_ca::root(view, &replaced))
         });
-        let former = former.map_err(|error| error.explain())?.filter(certus_ca::RootRecord::is_offline);
+        let former = former?.filter(certus_ca::RootRecord::is_offline);
         let former = former.map(|former| former.key_hash.to_string());
         Ok(json!({ "root": root.key_hash.to_string(), "key": pem, "former_offline": former }))
     }
 
     /// Checks what an operator must know before the key is copied.
     async fn require_ready(&self, excepted: &[NodeId]) -> Result<(), Diagnostic> {
-        crate::state::company::require_root_can_leave(&self.managers.state)
-            .map_err(|error| error.explain())?;
+        crate::state::company::require_root_can_leave(&self.managers.state)?;
         self.require_all_present(excepted).await
     }
 
     /// Fails if an unreachable manager is not in `excepted`: it would keep its root data key, so its disk
     /// could still decrypt the root's key.
     async fn require_all_present(&self, excepted: &[NodeId]) -> Result<(), Diagnostic> {
-        let present = self.managers.present().map_err(|error| error.explain())?;
+        let present = self.managers.present()?;
         let is_unknown = |id: &&NodeId| present.iter().all(|manager| manager.node.id != **id);
         if let Some(unknown) = excepted.iter().find(is_unknown) {
             let why = Diagnostic::new(error_code::USAGE, format!("{unknown} is not a manager"));
             return Err(why.hint("certus manager list"));
         }
-        let mut poll = self.managers.poll().await.map_err(|error| error.explain())?;
+        let mut poll = self.managers.poll().await?;
         poll.away.retain(|away| !excepted.contains(&away.node.id));
         if poll.away.is_empty() {
             return Ok(());
@@ -220,15 +219,15 @@ impl OfflineRoot {
         let _one_at_a_time = self.data_key.changing.lock().await;
         let state = &self.managers.state;
         let now = state.now();
-        let (cluster, record) = self.issuers.signing_root().map_err(|error| error.explain())?;
+        let (cluster, record) = self.issuers.signing_root()?;
         if record.key_hash != root {
             return Err(another_key(&record.key_hash, &root));
         }
         self.require_ready(excepted).await?;
-        self.issuers.sign_ahead(now).await.map_err(|error| error.explain())?;
+        self.issuers.sign_ahead(now).await?;
         if !record.is_offline() {
             // The first application certificate must not need the root. The other managers follow by themselves.
-            self.services.ensure().await.map_err(|error| error.explain())?;
+            self.services.ensure().await?;
         }
         let by = self.managers.own.clone();
         let command = Command::TakeRootOffline { root, by: by.clone() };
@@ -236,12 +235,9 @@ impl OfflineRoot {
         self.lists.settle().await;
         if let Some(uri) = uri {
             let place = RootPlace { root, uri: uri.parse::<KeyUri>()?.location().to_string() };
-            state
-                .propose(&LifeCycleCommand::PlaceRoot { place, by: by.clone() }.into())
-                .await
-                .map_err(|error| error.explain())?;
+            state.propose(&LifeCycleCommand::PlaceRoot { place, by: by.clone() }.into()).await?;
         }
-        state.propose(&command).await.map_err(|error| error.explain())?;
+        state.propose(&command).await?;
         // The report names a manager that still has the key, and a background task tries again.
         let _ = self.data_key.delete();
         warn!(root = %root.short(), "the root's key was taken offline");
@@ -267,7 +263,7 @@ impl OfflineRoot {
         };
         loop {
             let ahead = self.require_issuers_ahead(cluster, root, now, excepted);
-            let is_ready = ahead.is_ok() && !state.read(would_wait).map_err(|error| error.explain())?;
+            let is_ready = ahead.is_ok() && !state.read(would_wait)?;
             if is_ready || Instant::now() >= until {
                 return ahead;
             }
@@ -286,14 +282,13 @@ impl OfflineRoot {
         let ends = self
             .managers
             .state
-            .read(|view| last_issuer_expiries(view, cluster, certus_ca::IssuerPurpose::Nodes));
-        let ends = ends.map_err(|error| error.explain())?;
+            .read(|view| last_issuer_expiries(view, cluster, certus_ca::IssuerPurpose::Nodes))?;
         // An issuer signed ahead expires later than one that starts now would. None outlives the root.
         let needed = now.plus(cluster.settings.issuer_lifetime);
         let needed = needed.min(root.not_after.minus(cluster.settings.leaf_lifetime));
         let lacking = ends.iter().filter(|(_, end)| end.is_none_or(|end| end < needed));
         let mut lacking: BTreeSet<String> = lacking.map(|(manager, _)| manager.id.to_string()).collect();
-        let without_services = self.services.not_ready().map_err(|error| error.explain())?.into_iter();
+        let without_services = self.services.not_ready()?.into_iter();
         lacking.extend(
             without_services.filter(|id| !root.is_offline() && excepted.iter().all(|one| one.as_str() != id)),
         );
@@ -310,7 +305,7 @@ impl OfflineRoot {
     async fn bring_online(&self, key: SigningKey) -> Result<Value, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
         let state = &self.managers.state;
-        let (cluster, record) = self.issuers.signing_root().map_err(|error| error.explain())?;
+        let (cluster, record) = self.issuers.signing_root()?;
         let root = record.key_hash;
 
         if key.public_key().hash() != root {
@@ -319,7 +314,7 @@ impl OfflineRoot {
         if let Some(own) = key.in_own_token() {
             // One more manager has the token, or its module or PIN has moved.
             if self.root_key(&cluster, &record).is_ok_and(|current| current.location().is_some()) {
-                self.dir.attach_root(own).map_err(|error| error.explain())?;
+                self.dir.attach_root(own)?;
                 return self.report(state.now());
             }
         }
@@ -329,28 +324,26 @@ impl OfflineRoot {
             return Err(certus_ca::Refusal::RootOnline { root }.explain());
         }
 
-        let cluster_key = self.dir.cluster_key().map_err(|error| error.explain())?;
-        let data_key = SealingKey::generate().map_err(|error| error.explain())?;
-        let key_sealed = self.dir.seal_root(&cluster.name, &key, &data_key);
-        let key_sealed = key_sealed.map_err(|error| error.explain())?;
+        let cluster_key = self.dir.cluster_key()?;
+        let data_key = SealingKey::generate()?;
+        let key_sealed = self.dir.seal_root(&cluster.name, &key, &data_key)?;
         // A command proposed to a minority may be committed when the others are back.
-        self.managers.require_majority().await.map_err(|error| error.explain())?;
+        self.managers.require_majority().await?;
         if !record.is_offline() {
             // The data key was lost with the only manager that had it.
             let by = self.managers.own.clone();
-            state.propose(&Command::TakeRootOffline { root, by }).await.map_err(|error| error.explain())?;
+            state.propose(&Command::TakeRootOffline { root, by }).await?;
         }
         self.data_key.begin_undecided();
         // Write the data key first. If the command is refused, the key is deleted like that of any offline
         // root.
-        let written = self.dir.write_root_data_key(&cluster.name, &cluster_key, &root, &data_key);
-        written.map_err(|error| error.explain())?;
+        self.dir.write_root_data_key(&cluster.name, &cluster_key, &root, &data_key)?;
         let by = self.managers.own.clone();
         let brought = state.propose(&Command::BringRootOnline { root, key_sealed, by }).await;
         if matches!(brought, Ok(_) | Err(StateError::Refused(_))) {
             self.data_key.end_undecided();
         }
-        brought.map_err(|error| error.explain())?;
+        brought?;
         warn!(root = %root.short(), "the root's key was brought online");
         let now = state.now();
         if let Err(failed) = self.issuers.keep_at(now).await {
@@ -358,7 +351,7 @@ impl OfflineRoot {
             warn!(explanation = %failed.explain(), "the next intermediate CA could not be signed yet");
         }
         self.back.notify_waiters();
-        let (_, online) = self.issuers.signing_root().map_err(|error| error.explain())?;
+        let (_, online) = self.issuers.signing_root()?;
         // The operator keeps the key, so nothing is lost if the others fetch it later.
         if let Err(why) = self.data_key.wait_shared(&online, "the root is online").await {
             warn!(%why, "the other managers will fetch the key that decrypts the root key");
@@ -368,15 +361,15 @@ impl OfflineRoot {
 
     /// Opens or generates the key of the next root in a token of this manager.
     async fn attach_next(&self, key_type: &str, uri: &str) -> Result<Value, Diagnostic> {
-        let (_, root) = self.issuers.signing_root().map_err(|error| error.explain())?;
+        let (_, root) = self.issuers.signing_root()?;
         let key_type = match key_type {
-            "" => Certificate::from_der(&root.der).map_err(|error| error.explain())?.public_key.key_type(),
-            named => certus_wire::parsed("key type", named).map_err(|error| error.explain())?,
+            "" => Certificate::from_der(&root.der)?.public_key.key_type(),
+            named => certus_wire::parsed("key type", named)?,
         };
         let key = CaKey::create(&KeyPlace::Token(uri.parse()?), key_type)?;
         let key = key.in_token().expect("its place is a token");
         let state = &self.managers.state;
-        let used = state.read(|view| keys_on_record(view, state.now())).map_err(|error| error.explain())?;
+        let used = state.read(|view| keys_on_record(view, state.now()))?;
         if used.contains(&key.public_key().hash()) {
             return Err(Diagnostic::new(
                 error_code::ALREADY_EXISTS,
@@ -384,7 +377,7 @@ impl OfflineRoot {
             )
             .hint("choose another `object` in the URI"));
         }
-        let attached = self.dir.attach_root(key).map_err(|error| error.explain())?;
+        let attached = self.dir.attach_root(key)?;
         Ok(json!({ "uri": attached.uri, "public_key": attached.public_key }))
     }
 
@@ -402,7 +395,7 @@ impl OfflineRoot {
 
     /// Returns the state of the root, as JSON for the commands.
     fn report(&self, now: UnixTime) -> Result<Value, Diagnostic> {
-        let forecast = self.forecast(now).map_err(|error| error.explain())?;
+        let forecast = self.forecast(now)?;
         Ok(json!({
             "root": forecast.root.to_string(),
             "offline": forecast.offline,

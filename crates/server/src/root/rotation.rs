@@ -76,12 +76,12 @@ impl RootRotator {
         by: SpiffeId,
     ) -> Result<v1::RotateRootReply, Diagnostic> {
         if matches!(request.step(), Step::Prepare | Step::Begin) {
-            company::require_room_for_root(&self.managers.state).map_err(|error| error.explain())?;
+            company::require_room_for_root(&self.managers.state)?;
         }
         if request.step() == Step::Prepare {
             return self.prepare(&request);
         }
-        self.managers.require_majority().await.map_err(|error| error.explain())?;
+        self.managers.require_majority().await?;
         // Ignore a refusal of the preview: the step itself reports and records it.
         let effects = self.preview(&request, &by).await.unwrap_or_default();
         let key_uri = || {
@@ -143,27 +143,25 @@ impl RootRotator {
         let signing = self.signing_root()?.1.key_hash;
         match request.step() {
             Step::Undo => {
-                company::require_unsigned(state).map_err(|error| error.explain())?;
+                company::require_unsigned(state)?;
                 self.require_former_root()?;
                 return Ok((Command::UndoRootRotation { signing, by }, 0));
             }
             Step::DistrustAdopted => return Ok((Command::DistrustAdoptedCa { by }, 0)),
             _ if request.force == Some(true) => {}
             _ => {
-                company::require_answer(state).map_err(|error| error.explain())?;
+                company::require_answer(state)?;
                 self.require_new_root()?;
             }
         }
-        let usage = self.view.usage().await.map_err(|error| error.explain())?;
-        let waits_for = state
-            .scan(|view| certus_ca::finish_waits_for(view, &usage, state.now()))
-            .map_err(|error| error.explain())?;
+        let usage = self.view.usage().await?;
+        let waits_for = state.scan(|view| certus_ca::finish_waits_for(view, &usage, state.now()))?;
         let mut waits_for: Vec<String> = waits_for.iter().map(certus_ca::Holder::name).collect();
         if waits_for.is_empty() {
             waits_for
                 .extend(usage.without_root.iter().map(|worker| format!("an application on {}", worker.id)));
         }
-        if waits_for.is_empty() && self.is_held().map_err(|error| error.explain())? {
+        if waits_for.is_empty() && self.is_held()? {
             waits_for.push("those of all nodes, until applications have the new root's CRL".to_owned());
         }
         if waits_for.is_empty() || request.force == Some(true) {
@@ -188,10 +186,8 @@ impl RootRotator {
     /// Returns the certificates that chains have above the issuers.
     fn crosses(&self) -> Result<Vec<Certificate>, Diagnostic> {
         let state = &self.managers.state;
-        let trusted = state
-            .read(|view| certus_ca::current_roots(view, state.now()))
-            .map_err(|error| error.explain())?
-            .without_expired(state.now());
+        let trusted =
+            state.read(|view| certus_ca::current_roots(view, state.now()))?.without_expired(state.now());
         let crosses = trusted.roots.first().map_or_else(Vec::new, |root| trusted.crosses_above(root));
         Ok(crosses.into_iter().cloned().collect())
     }
@@ -217,24 +213,23 @@ impl RootRotator {
     ) -> Result<v1::RotateRootReply, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
         check_overlap(overlap)?;
-        self.data_key.fetch_if_missing().await.map_err(|error| error.explain())?;
+        self.data_key.fetch_if_missing().await?;
         let (cluster, former) = self.root_to_replace(&request.replaces)?;
         let former_key = self.key_of(&former)?;
         let new = self.generate_root(&cluster, &former, request)?;
-        let signer = Issuer::from_der(&former.der).map_err(|error| error.explain())?;
+        let signer = Issuer::from_der(&former.der)?;
         let plan = CaPlan::same_as(new.certificate.certificate(), &cluster, former.not_after);
-        let serial = fresh_serial().map_err(|error| error.explain())?;
+        let serial = fresh_serial()?;
         let cross = former_key
             .sign(|key| signer.cross_sign(new.certificate.certificate(), plan.validity, serial, key));
-        let cross = cross.map_err(|error| error.explain())?.certificate().der.clone();
+        let cross = cross?.certificate().der.clone();
         // The same data key: every manager has it already, so that each can sign issuers at once.
-        let data_key = self.dir.reveal_for_sealing(&cluster, &former).map_err(|error| error.explain())?;
+        let data_key = self.dir.reveal_for_sealing(&cluster, &former)?;
         let data_key =
             data_key.1.ok_or_else(|| KeysError::RootNotHere { root: former.key_hash }.explain())?;
-        let key_sealed =
-            self.dir.seal_root(&cluster, &new.key, &data_key).map_err(|error| error.explain())?;
+        let key_sealed = self.dir.seal_root(&cluster, &new.key, &data_key)?;
         let begun = self.propose(&new, Some(cross), key_sealed, false, overlap, by).await;
-        begun.map_err(|error| error.explain())
+        begun.map_err(Diagnostic::from)
     }
 
     /// Begins a rotation like [`begin`](Self::begin), with a cross-certificate that the operator signed with
@@ -248,7 +243,7 @@ impl RootRotator {
         let _one_at_a_time = self.data_key.changing.lock().await;
         check_overlap(overlap)?;
         let prepared = self.prepared.lock().take().filter(|(since, _)| since.elapsed() < PREPARED_FOR);
-        let signed = Certificate::from_der(&cross).map_err(|error| error.explain())?;
+        let signed = Certificate::from_der(&cross)?;
         let is_same = |(_, new): &(Instant, NewRoot)| new.certificate.key_hash() == signed.key_hash();
         let (_, new) = prepared.filter(is_same).ok_or_else(|| {
             Diagnostic::new(error_code::UNAVAILABLE, "this manager has not made the root that was signed")
@@ -298,20 +293,17 @@ impl RootRotator {
             return Err(Diagnostic::new(error_code::UNAVAILABLE, message).hint("try again"));
         }
         let (cluster, former) = self.signing_root()?;
-        let cluster_key = self.dir.cluster_key().map_err(|error| error.explain())?;
-        let settled = self.dir.settle_root_data_key(&cluster, &cluster_key, &former);
-        settled.map_err(|error| error.explain())?;
-        let data_key = SealingKey::generate().map_err(|error| error.explain())?;
-        let key_sealed =
-            self.dir.seal_root(&cluster, &new.key, &data_key).map_err(|error| error.explain())?;
+        let cluster_key = self.dir.cluster_key()?;
+        self.dir.settle_root_data_key(&cluster, &cluster_key, &former)?;
+        let data_key = SealingKey::generate()?;
+        let key_sealed = self.dir.seal_root(&cluster, &new.key, &data_key)?;
         let root = new.certificate.key_hash();
         // Write the data key first: without it, nobody could use the new root.
         self.data_key.begin_undecided();
-        let written = self.dir.write_next_root_data_key(&cluster, &cluster_key, &root, &data_key);
-        written.map_err(|error| error.explain())?;
+        self.dir.write_next_root_data_key(&cluster, &cluster_key, &root, &data_key)?;
         let proposed = self.propose(new, cross, key_sealed, true, overlap, by).await;
         if !matches!(proposed, Ok(_) | Err(StateError::Refused(_))) {
-            return proposed.map_err(|error| error.explain());
+            return proposed.map_err(Diagnostic::from);
         }
         self.data_key.end_undecided();
         let (_, signing) = self.signing_root()?;
@@ -319,7 +311,7 @@ impl RootRotator {
         if let Err(error) = self.dir.settle_root_data_key(&cluster, &cluster_key, &signing) {
             warn!(explanation = %error.explain(), "the key that decrypts the previous root key is still on this disk");
         }
-        let reply = proposed.map_err(|error| error.explain())?;
+        let reply = proposed?;
         self.data_key.wait_shared(&signing, "the root is replaced").await?;
         Ok(reply)
     }
@@ -373,7 +365,7 @@ impl RootRotator {
     /// Ends the trust in a root: finishes or undoes the current rotation, or distrusts the adopted CA.
     async fn end(&self, command: Command) -> Result<v1::RotateRootReply, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
-        let reply = self.managers.state.propose(&command).await.map_err(|error| error.explain())?;
+        let reply = self.managers.state.propose(&command).await?;
         let (_, root) = self.signing_root()?;
         info!(root = %root.key_hash.short(), "the trusted roots have changed; this one signs");
         // A new data key means that the former root's key was not in the cluster.
@@ -406,7 +398,7 @@ impl RootRotator {
     }
 
     fn signing_root(&self) -> Result<(ClusterName, SigningRoot), Diagnostic> {
-        let read = self.managers.state.read(|view| signing_root(view)).map_err(|error| error.explain())?;
+        let read = self.managers.state.read(|view| signing_root(view))?;
         let (cluster, root) = read.ok_or_else(|| MaintenanceError::NoIdentity.explain())?;
         Ok((cluster.name, root))
     }
@@ -427,7 +419,7 @@ impl RootRotator {
     }
 
     fn key_of(&self, root: &SigningRoot) -> Result<SigningKey, Diagnostic> {
-        let cluster_key = self.dir.cluster_key().map_err(|error| error.explain())?;
+        let cluster_key = self.dir.cluster_key()?;
         self.dir.root_key(&self.managers.own.cluster, &cluster_key, root).map_err(explain_offline)
     }
 }

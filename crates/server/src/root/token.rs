@@ -57,9 +57,9 @@ pub(crate) async fn answer(
     caller: &SpiffeId,
     request: v1::RootKeyRequest,
 ) -> Result<v1::RootKeyReply, Diagnostic> {
-    let root = certus_wire::hash("root", &request.root).map_err(|error| error.explain())?;
+    let root = certus_wire::hash("root", &request.root)?;
     let mut reply = v1::RootKeyReply::default();
-    let Some(key) = dir.attached_root(&root).map_err(|error| error.explain())? else { return Ok(reply) };
+    let Some(key) = dir.attached_root(&root)? else { return Ok(reply) };
     // The caller may have been removed, or the root taken offline, while this manager was cut off.
     if !managers.state.catch_up().await {
         return Err(crate::state::replicated_state::StateError::Behind.explain());
@@ -71,14 +71,14 @@ pub(crate) async fn answer(
         ));
     }
     // A root without a record is the next one, which signs itself and the issuers first.
-    let record = managers.state.read(|view| certus_ca::root(view, &root)).map_err(|error| error.explain())?;
+    let record = managers.state.read(|view| certus_ca::root(view, &root))?;
     if record.is_some_and(|record| record.is_offline()) {
         return Err(KeysError::RootOffline { root }.explain());
     }
     match request.action {
         Some(Action::Sign(message)) => reply.signature = key.sign(&message)?,
         Some(Action::Generate(key_type)) => {
-            let key_type = certus_wire::parsed("generate", &key_type).map_err(|error| error.explain())?;
+            let key_type = certus_wire::parsed("generate", &key_type)?;
             reply.generated = Some(dir.attach_next_root(&key, key_type)?);
         }
         None => return Err(Diagnostic::new(error_code::BAD_MESSAGE, "the request names no action")),

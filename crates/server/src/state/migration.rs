@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use certus_ca::Command;
 use certus_ca::store::{StoreError, View};
-use certus_pki::{Explain, Feature, SpiffeId, error_code};
+use certus_pki::{Diagnostic, Explain, Feature, SpiffeId, error_code};
 use tracing::{info, warn};
 
 use super::features::{commands_to_use, use_features};
@@ -42,7 +42,7 @@ pub(crate) async fn migrate(managers: &Managers) -> Result<(), StateError> {
 pub(crate) async fn run(managers: &Managers) {
     let mut logged = None;
     while !managers.state.is_migrated() {
-        if let Err(why) = migrate(managers).await.map_err(|failed| failed.explain()) {
+        if let Err(why) = migrate(managers).await.map_err(Diagnostic::from) {
             let labels = Vec::from_iter(why.facts.iter().map(|(label, _)| label.clone()));
             if logged.replace(labels.clone()) != Some(labels) {
                 warn!(explanation = %why, hint = why.hint, "the migration waits");

@@ -388,3 +388,5 @@ impl Explain for StateError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(StateError);

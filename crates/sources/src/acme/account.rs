@@ -1,7 +1,7 @@
 //! The ACME account. All certificates of one CA share it, because ARI's `replaces` works only within an account.
 
 use base64ct::{Base64UrlUnpadded, Encoding};
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::error_code;
 use instant_acme::{Account, ExternalAccountKey, NewAccount};
 
@@ -25,7 +25,7 @@ impl AcmeClient {
     }
 
     async fn stored_account(&self, http: &AcmeHttp, lost: Option<&str>) -> Result<Option<Account>, Failure> {
-        let Some(stored) = self.store.account().map_err(|error| error.explain())? else { return Ok(None) };
+        let Some(stored) = self.store.account().map_err(Diagnostic::from)? else { return Ok(None) };
         let account = Account::builder_with_http(Box::new(http.clone())).from_credentials(stored).await?;
         Ok(Some(account).filter(|account| lost != Some(account.id())))
     }
@@ -40,14 +40,14 @@ impl AcmeClient {
         let created = builder.create(&new, self.spec.directory.clone(), binding.as_ref()).await;
         let (account, credentials) =
             created.map_err(|error| Failure::from(error).of_account(binding.is_some()))?;
-        self.store.save_account(&credentials).map_err(|error| error.explain())?;
+        self.store.save_account(&credentials).map_err(Diagnostic::from)?;
         tracing::info!(directory = self.spec.directory, "made an account at an ACME CA");
         Ok(account)
     }
 
     fn binding(&self) -> Result<Option<ExternalAccountKey>, Diagnostic> {
         let Some(binding) = &self.spec.binding else { return Ok(None) };
-        let text = read_text(&binding.key_file, Readers::Private).map_err(|error| error.explain())?;
+        let text = read_text(&binding.key_file, Readers::Private)?;
         // CAs differ in whether they show the padding.
         let key = Base64UrlUnpadded::decode_vec(text.trim().trim_end_matches('=')).map_err(|_| {
             Diagnostic::new(error_code::BAD_ENCODING, "the key for the ACME account is not base64url")

@@ -8,7 +8,7 @@ use axum::Router;
 use axum::extract::Path as UrlPath;
 use axum::http::StatusCode;
 use axum::routing::get;
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::issue::acme_challenge;
 use certus_pki::{KeyType, Lifetime, PrivateKey, San, Validity, error_code};
 use certus_runtime::clock::serial;
@@ -76,11 +76,11 @@ impl<'a> ChallengeResponses<'a> {
                     let names = client.spec.names.iter().map(ToString::to_string);
                     self.names = Some(client.claims.claim(names).await);
                 }
-                let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
+                let key = PrivateKey::generate(KeyType::P256).map_err(Diagnostic::from)?;
                 let validity = Validity::starting((client.clock)(), Lifetime::from_days(7));
                 let certificate = acme_challenge(name, authorization.as_str(), &key, serial(), validity);
-                let certificate = certificate.map_err(|error| error.explain())?;
-                client.challenges.insert(name, certificate, &key).map_err(|error| error.explain())?;
+                let certificate = certificate.map_err(Diagnostic::from)?;
+                client.challenges.insert(name, certificate, &key).map_err(Diagnostic::from)?;
                 let answer = TlsAlpnResponse { challenges: &client.challenges, name: name.clone() };
                 self.tls_alpn.push(answer);
             }
@@ -134,7 +134,7 @@ impl AcmeClient {
         let record = Record { name, value: challenge.authorization.dns_value() };
         if !self.store.records().contains(&record) {
             // Saved first, so that the record is removed even if setting it fails half-way.
-            self.store.save_record(&record).map_err(|error| error.explain())?;
+            self.store.save_record(&record).map_err(Diagnostic::from)?;
         } else if challenge.is_requested {
             return Ok(record);
         } else {

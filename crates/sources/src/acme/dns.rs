@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_tls::Clock;
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -82,7 +82,7 @@ impl NameServer {
 
     /// Returns the primary server of a zone, which accepts updates with the key in `key_file`.
     pub(super) fn primary(address: &str, key_file: &Path, clock: Clock) -> Result<NameServer, Diagnostic> {
-        let text = read_text(key_file, Readers::Private).map_err(|error| error.explain())?;
+        let text = read_text(key_file, Readers::Private)?;
         let key = TsigKey::read(&text).map_err(|why| why.fact("file", key_file.display()))?;
         Ok(NameServer { address: address.to_owned(), key: Some((key, clock)) })
     }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use parking_lot::Mutex;
 
 use super::AcmeSpec;
@@ -38,8 +38,7 @@ impl Keepers {
         if let Some(known) = known {
             return Ok(known);
         }
-        let store = Store::open(&dir, &wanted.spec, self.context.ownership.clone());
-        let store = store.map_err(|error| error.explain())?;
+        let store = Store::open(&dir, &wanted.spec, self.context.ownership.clone())?;
         let keeper = RunningKeeper::start(wanted.clone(), store, &self.context, self.claims.clone())?;
         running.push(Arc::downgrade(&keeper));
         Ok(keeper)

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use base64ct::{Base64UrlUnpadded, Encoding};
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Certificate, Csr, Names, PrivateKey, San, Subject, UnixTime};
 use certus_runtime::clock::jitter;
 use certus_tls::{AcmeChallenges, Clock};
@@ -65,15 +65,15 @@ impl AcmeClient {
                 let key = self.new_key().await?;
                 // Save the key before the CA sees it. A certificate whose key is lost still counts against the weekly
                 // rate limit.
-                self.store.save_key(&key, &self.spec).map_err(|error| error.explain())?;
+                self.store.save_key(&key, &self.spec).map_err(Diagnostic::from)?;
                 let order = self.new_order(&http, &account, current).await?;
-                self.store.save_order(order.url()).map_err(|error| error.explain())?;
+                self.store.save_order(order.url()).map_err(Diagnostic::from)?;
                 (order, key)
             }
         };
         let outcome = self.complete(&mut order, &key).await;
         if order.state().status == OrderStatus::Invalid {
-            self.store.forget_order().map_err(|error| error.explain())?;
+            self.store.forget_order().map_err(Diagnostic::from)?;
         }
         outcome.map(|chain| Issued { chain, key })
     }
@@ -115,7 +115,7 @@ impl AcmeClient {
 
     /// Returns the order that the last try left incomplete, if it can still lead to a certificate.
     async fn interrupted_order(&self, account: &Account) -> Result<Option<(Order, PrivateKey)>, Failure> {
-        let stored = self.store.order(&self.spec).map_err(|error| error.explain())?;
+        let stored = self.store.order(&self.spec).map_err(Diagnostic::from)?;
         let Some((url, key)) = stored.filter(|_| self.order_tries <= ISSUED_ORDER_TRIES) else {
             return Ok(None);
         };
@@ -136,7 +136,7 @@ impl AcmeClient {
     async fn new_key(&self) -> Result<PrivateKey, Diagnostic> {
         let key_type = self.spec.key_type;
         let generated = spawn_blocking(move || PrivateKey::generate(key_type)).await;
-        generated.map_err(|_| refused("the node is stopping"))?.map_err(|error| error.explain())
+        generated.map_err(|_| refused("the node is stopping"))?.map_err(Diagnostic::from)
     }
 
     /// Creates an order, with a new account if the CA has lost this one.
@@ -179,8 +179,8 @@ impl AcmeClient {
     async fn complete(&self, order: &mut Order, key: &PrivateKey) -> Result<String, Failure> {
         self.validate(order).await?;
         let names: Vec<certus_pki::AltName> = self.spec.names.iter().cloned().map(Into::into).collect();
-        let names = Names::new(names).map_err(|error| error.explain())?;
-        let csr = Csr::make_for(key, &Subject::empty(), &names).map_err(|error| error.explain())?;
+        let names = Names::new(names).map_err(Diagnostic::from)?;
+        let csr = Csr::make_for(key, &Subject::empty(), &names).map_err(Diagnostic::from)?;
         retried!(Tries::few(), finalize(order, &csr))?;
         retried!(Tries::few(), order.poll_certificate(&POLLING))
     }

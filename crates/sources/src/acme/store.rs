@@ -206,16 +206,16 @@ impl Store {
             Ok(valid_from) => valid_from,
             Err(why) => {
                 // Resuming the order would return the same certificate.
-                self.forget_order().map_err(|error| error.explain())?;
+                self.forget_order()?;
                 return Err(why);
             }
         };
         let file = if valid_from.is_none() { CREDENTIALS } else { EARLY_CREDENTIALS };
-        self.write_file(&self.dir.join(file), credentials.as_bytes()).map_err(|error| error.explain())?;
-        self.save_profile(PROFILE, spec).map_err(|error| error.explain())?;
-        self.forget_order().map_err(|error| error.explain())?;
+        self.write_file(&self.dir.join(file), credentials.as_bytes())?;
+        self.save_profile(PROFILE, spec)?;
+        self.forget_order()?;
         match valid_from {
-            None => self.delete(EARLY_CREDENTIALS).map_err(|error| error.explain()),
+            None => self.delete(EARLY_CREDENTIALS).map_err(Diagnostic::from),
             Some(at) => Err(refused("the new certificate is not valid yet")
                 .fact("now", now)
                 .fact("valid from", at)

@@ -104,7 +104,7 @@ fn parse_proxy(url: &str) -> Result<(Proxy, Option<San>), Diagnostic> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let has_tls = scheme.eq_ignore_ascii_case("https");
     let plain = Zeroizing::new([if has_tls { "http" } else { scheme }, "://", rest].concat());
-    let mut proxy = Proxy::parse(&plain).map_err(|error| error.explain())?;
+    let mut proxy = Proxy::parse(&plain)?;
     let Some((host, _)) = proxy.address.rsplit_once(':').filter(|_| has_tls) else {
         return Ok((proxy, None));
     };

@@ -257,3 +257,5 @@ impl Explain for MaterialError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(MaterialError);

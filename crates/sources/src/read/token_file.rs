@@ -57,7 +57,7 @@ pub fn check_token_mode(path: &Path, meta: &Metadata) -> Option<OpenTokenFile> {
 /// The file cannot be read, is empty, or can be changed by every user.
 pub fn read_token(path: &Path) -> Result<Zeroizing<String>, Diagnostic> {
     static WARNED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-    let text = read_text(path, Readers::All).map_err(|error| error.explain())?;
+    let text = read_text(path, Readers::All)?;
     let meta = fs::metadata(path).map_err(|error| crate::SourceError::io("read", path, error).explain())?;
     if let Some(OpenTokenFile { is_refused, why }) = check_token_mode(path, &meta) {
         if is_refused {

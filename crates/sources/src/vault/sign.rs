@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{
     AltName, Certificate, Csr, KeyType, Lifetime, Names, PrivateKey, Subject, UnixTime, pem, reader,
 };
@@ -34,7 +34,7 @@ impl Session<'_> {
         let mut changes = 0;
         loop {
             let key = spawn_blocking(move || PrivateKey::generate(key_type)).await;
-            let key = key.map_err(|_| refused("no key was made"))?.map_err(|error| error.explain())?;
+            let key = key.map_err(|_| refused("no key was made"))?.map_err(Diagnostic::from)?;
             let mut error = match self.call(Method::POST, path, Some(request(&key, names, ttl)?)).await {
                 Ok(answer) => {
                     let issued = parse_issued(&key, names, &answer["data"], (self.client.clock)());
@@ -66,8 +66,8 @@ fn request(key: &PrivateKey, names: &[AltName], ttl: Option<Lifetime>) -> Result
         _ => None,
     });
     let subject = common_name.and_then(|name| Subject::common_name(name).ok()).unwrap_or_else(Subject::empty);
-    let all = Names::new(names.to_vec()).map_err(|error| error.explain())?;
-    let csr = Csr::make_for(key, &subject, &all).map_err(|error| error.explain())?;
+    let all = Names::new(names.to_vec())?;
+    let csr = Csr::make_for(key, &subject, &all)?;
     let mut body = json!({ "csr": pem::encode(pem::CERTIFICATE_REQUEST, &csr) });
     for name in names {
         let field = match name {
@@ -121,7 +121,7 @@ fn parse_issued(
         chain.push(above.clone());
     }
     let certificates = chain.iter().chain(&roots).map(Certificate::to_pem).collect();
-    Ok(Issued { key: key.to_pem().map_err(|error| error.explain())?, certificates })
+    Ok(Issued { key: key.to_pem()?, certificates })
 }
 
 /// Checks that a certificate has all of `names`.

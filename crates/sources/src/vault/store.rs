@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use certus_os::files::FileError;
 use certus_os::files::data_file::{read, write_if_changed};
 use certus_os::files::modes::make_own_dir;
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{CertId, Certificate, Revocation, Sha256, UnixTime};
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
@@ -93,9 +93,9 @@ impl Store {
         needs: Needs,
     ) -> Result<(), Diagnostic> {
         let text = Zeroizing::new([issued.key.as_str(), &issued.certificates].concat());
-        let material = read_bundle(&text).map_err(|error| error.explain())?;
+        let material = read_bundle(&text)?;
         let text = with_roots(&material, [roots_of(&material), more_roots].concat())?;
-        let material = read_bundle(&text).map_err(|error| error.explain())?;
+        let material = read_bundle(&text)?;
         if needs.roots && material.roots().is_empty() {
             return Err(refused("Vault provides no trusted root").hint(match self.is_kv {
                 false => "name a file with `ca` beside `vault`, or import the root: vault write MOUNT/issuers/import/cert \
@@ -103,7 +103,7 @@ impl Store {
                 true => "add the root to the secret's field `ca`, or name a file with `ca` beside `vault`",
             }));
         }
-        material.check(now, needs).map_err(|error| error.explain())?;
+        material.check(now, needs)?;
         let _writing = WRITING.lock();
         self.write(CREDENTIALS, text.as_bytes())
     }
@@ -143,7 +143,7 @@ impl Store {
 
     fn write(&self, name: &str, content: &[u8]) -> Result<(), Diagnostic> {
         let written = make_own_dir(&self.dir).and_then(|()| write_if_changed(&self.dir.join(name), content));
-        written.map_err(|error| error.explain())
+        written.map_err(Diagnostic::from)
     }
 }
 
@@ -161,6 +161,6 @@ fn with_roots(material: &Material, mut roots: Vec<Certificate>) -> Result<Zeroiz
     roots.sort_by(|one, other| one.der.cmp(&other.der));
     roots.dedup_by(|one, other| one.der == other.der);
     let certificates: String = pair.certificates().iter().chain(&roots).map(Certificate::to_pem).collect();
-    let key = pair.key().to_pem().map_err(|error| error.explain())?;
+    let key = pair.key().to_pem()?;
     Ok(Zeroizing::new([key.as_str(), &certificates].concat()))
 }

@@ -186,6 +186,8 @@ impl Explain for CutReason {
     }
 }
 
+certus_pki::into_diagnostic!(CutReason);
+
 /// The error of reads and writes on a connection that was cut.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the connection was terminated")]
@@ -202,6 +204,8 @@ impl Explain for Cut {
         diagnostic
     }
 }
+
+certus_pki::into_diagnostic!(Cut);
 
 impl From<Cut> for io::Error {
     fn from(cut: Cut) -> io::Error {

@@ -220,3 +220,5 @@ impl Explain for IdentityError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(IdentityError);

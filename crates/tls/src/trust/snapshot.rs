@@ -176,3 +176,5 @@ impl Explain for PublishError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(PublishError);

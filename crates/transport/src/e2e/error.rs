@@ -173,3 +173,5 @@ impl Explain for E2eError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(E2eError);

@@ -93,6 +93,8 @@ impl Explain for H2Error {
     }
 }
 
+certus_pki::into_diagnostic!(H2Error);
+
 /// A stream that could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -181,3 +183,5 @@ impl Explain for OpenError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(OpenError);

@@ -108,3 +108,5 @@ impl Explain for ProxyProtocolError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(ProxyProtocolError);

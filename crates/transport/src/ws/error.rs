@@ -108,6 +108,8 @@ impl Explain for WsError {
     }
 }
 
+certus_pki::into_diagnostic!(WsError);
+
 /// The peer closed the WebSocket. Contained in the `io::Error` of a read or write.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the peer closed the WebSocket with {code} {reason:?}")]
@@ -143,6 +145,8 @@ impl Explain for WsClosed {
         if self.reason.is_empty() { closed } else { closed.fact("reason", &self.reason) }
     }
 }
+
+certus_pki::into_diagnostic!(WsClosed);
 
 /// A protocol error of the peer. Contained in the `io::Error` of a read or write.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -202,3 +206,5 @@ impl Explain for Broken {
             .hint("check that both sides configure the transport `ws`")
     }
 }
+
+certus_pki::into_diagnostic!(Broken);

@@ -22,13 +22,13 @@ pub(crate) async fn run(context: &Context, add: AddIssuer) -> Result<Exit, Diagn
     let now = format::now();
     note_order(context, add.subject.as_ref());
     let mut dir = ca_dir::open(&add.ca_args, None, Access::Change)?;
-    let root = dir.root().map_err(|error| error.explain())?;
+    let root = dir.root()?;
     if root.not_after < now {
         return Err(CaDirError::Expired { subject: root.subject, not_after: root.not_after }.explain());
     }
     let new = plan(&add, &dir, &root)?;
     let path = dir.path_of(&root, &[]);
-    path.and_then(|path| path.check_subtrees(&new.constraints)).map_err(|error| error.explain())?;
+    path.and_then(|path| path.check_subtrees(&new.constraints))?;
     if let Some(request) = dir.pending_request() {
         let message = format!("the new intermediate CA would replace the key of the request {request}");
         let hint = "run `certus ca complete` with the signed certificate, or delete the request";
@@ -90,7 +90,7 @@ fn constraints(
     let issuers: Vec<Certificate> = issuers.collect();
     // Of several issuers that sign side by side, the subject selects one.
     let former = issuers.iter().rfind(|issuer| issuer.subject_der == subject.der()).or(issuers.last());
-    let of = |ca: &Certificate| NameConstraints::of(ca).map_err(|error| error.explain());
+    let of = |ca: &Certificate| NameConstraints::of(ca).map_err(Diagnostic::from);
     let inherited = match former.map(of).transpose()?.filter(|former| !former.is_empty()) {
         Some(former) => former,
         None if add.permit.is_empty() && add.exclude.is_empty() => of(root)?,
@@ -111,7 +111,7 @@ fn plan(add: &AddIssuer, dir: &CaDir, root: &Certificate) -> Result<NewAuthority
         (None, Some(name)) => Subject::common_name(name),
         (None, None) => Subject::common_name(&format!("{} {numbered}", root.common_name())),
     };
-    let subject = subject.map_err(|error| error.explain())?;
+    let subject = subject?;
     Ok(NewAuthority {
         constraints: constraints(add, dir, root, &subject)?,
         place: add.issuer_key.clone(),

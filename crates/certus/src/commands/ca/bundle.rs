@@ -1,7 +1,7 @@
 //! `certus ca bundle`: prints the roots that peers must trust, as PEM.
 
 use certus_cadir::Access;
-use certus_pki::{Certificate, Diagnostic, Explain};
+use certus_pki::{Certificate, Diagnostic};
 use serde::Serialize;
 
 use crate::args::CaBundle;
@@ -26,7 +26,7 @@ struct Entry {
 
 pub(crate) async fn run(context: &Context, args: CaBundle) -> Result<Exit, Diagnostic> {
     let dir = ca_dir::open(&args.ca_args, None, Access::Read)?;
-    let roots = dir.bundle().map_err(|error| error.explain())?;
+    let roots = dir.bundle()?;
     let entry = |root: &Certificate| Entry { certificate: CertificateData::of(root), pem: root.to_pem() };
     let report = Report { roots: roots.iter().map(entry).collect() };
     let text: String = roots.iter().map(Certificate::to_pem).collect();

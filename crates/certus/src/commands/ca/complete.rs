@@ -28,7 +28,7 @@ pub(crate) async fn run(context: &Context, complete: CompleteIssuer) -> Result<E
         let message = format!("there is no request in {}", complete.output_dir.display());
         return Err(Diagnostic::new(error_code::NO_CA_HERE, message).hint("run `certus ca request` first"));
     }
-    let mut dir = CaDir::make(&complete.output_dir, Layout::Private).map_err(|error| error.explain())?;
+    let mut dir = CaDir::make(&complete.output_dir, Layout::Private)?;
     let made = dir.complete_issuer(&certificates, format::now()).map_err(|error| {
         let diagnostic = error.explain();
         // The general hint for chains names options that this command does not have.

@@ -6,7 +6,7 @@ use certus_cadir::{ALL_LISTS, Access, CaDir, IssuedCrl, LEDGER, ListLifetimes, L
 use certus_client::files::in_shell;
 use certus_hsm::KeyUri;
 use certus_pki::reader::Contents;
-use certus_pki::{Diagnostic, Explain, Lifetime, UnixTime, error_code, pem};
+use certus_pki::{Diagnostic, Lifetime, UnixTime, error_code, pem};
 use serde::Serialize;
 
 use crate::args::{CaCrl, CaSelection};
@@ -141,7 +141,7 @@ fn check_out(out: &Path, dir: &CaDir, crl: &CaCrl) -> Result<(), Diagnostic> {
         return Err(output_file::not_replaced(out, "it contains something other than CRLs"));
     }
     let old = out.is_file().then(|| crate::input::contents(out, None).ok()?.lists().ok()).flatten();
-    dir.check_replaces(out, &old.unwrap_or_default()).map_err(|error| error.explain())?;
+    dir.check_replaces(out, &old.unwrap_or_default())?;
     if cas.len() > 1 && Ending::of(out) == Some(Ending::Der) {
         let why = Diagnostic::new(
             error_code::USAGE,
@@ -242,7 +242,7 @@ pub(crate) fn update_lists(
     let lifetimes = dir.former_list_lifetimes(&inventory, DEFAULT_LIFETIME, now);
     let mut sign = |secrets: &Secrets| dir.issue_crls(secrets, lifetimes, now);
     let signed = match secrets {
-        Some(secrets) => sign(secrets).map_err(|error| error.explain()),
+        Some(secrets) => sign(secrets).map_err(Diagnostic::from),
         None => ca_dir::with_secrets(context, ca_args, sign),
     };
     let why = match signed.map(|lists| lists.gaps.into_iter().find(|gap| gap.stops_all)) {

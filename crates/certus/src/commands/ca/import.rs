@@ -6,7 +6,7 @@ mod vault;
 use std::time::{Duration, Instant};
 
 use certus_cadir::{CaDirError, History, Source};
-use certus_pki::{Diagnostic, Explain, error_code};
+use certus_pki::{Diagnostic, error_code};
 
 use self::report::Report;
 use crate::args::{CaImport, CaSelection};
@@ -29,14 +29,14 @@ pub(crate) async fn run(context: &Context, import: CaImport) -> Result<Exit, Dia
             );
             return Err(why.hint("run `certus ca import --help`"));
         }
-        None => Source::of_files(&import.source, &import.output_dir).map_err(|error| error.explain())?,
+        None => Source::of_files(&import.source, &import.output_dir)?,
     };
-    add_options(&mut source, &import).map_err(|error| error.explain())?;
+    add_options(&mut source, &import)?;
     let tool = source.tool();
     let now = format::now();
     let history = History::read(source, now, &mut |what, done, all| progress.show(what, done, all));
     progress.clear();
-    let history = history.map_err(|error| error.explain())?;
+    let history = history?;
     let keys = CaSelection {
         ca: Some(import.output_dir.clone()),
         ca_key: import.ca_key.clone(),

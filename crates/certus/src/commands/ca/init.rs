@@ -65,7 +65,7 @@ pub(crate) async fn run(context: &Context, init: CaInit) -> Result<Exit, Diagnos
         // Check everything before the CA is created: an existing CA would block the corrected command.
         let leaves = leaves(&init, &hosts, init.key_type.unwrap_or(init.preset.key_type()))?;
         refuse_what_cannot_be_made(&init, &leaves)?;
-        dir = CaDir::make(&init.output_dir, init.preset).map_err(|error| error.explain())?;
+        dir = CaDir::make(&init.output_dir, init.preset)?;
         refuse_other_names(&init, &dir)?;
         refuse_replacing(&init, &dir)?;
         existing_hosts::refuse_replacing(&init, &dir, &leaves)?;
@@ -78,7 +78,7 @@ pub(crate) async fn run(context: &Context, init: CaInit) -> Result<Exit, Diagnos
         let dev_note = init.preset == Layout::Dev;
         made.extend(authorities.iter().map(|ca| created_authority(ca, &dir, &init.output_dir)));
         note_other_key_type(context, &init, &made);
-        let signing = dir.signing(&secrets, now).map_err(|error| error.explain())?;
+        let signing = dir.signing(&secrets, now)?;
         let existing = if init.force { Existing::Replace } else { Existing::Refuse };
         let issued = issue(context, &mut dir, &signing, leaves, existing, now, &mut failed)?;
         made.extend(issued.iter().map(|leaf| created_leaf(leaf, &dir, &init.output_dir)));
@@ -166,7 +166,7 @@ fn refuse_what_cannot_be_made(init: &CaInit, leaves: &[NewLeaf]) -> Result<(), D
     let constraints = constraints(init);
     for leaf in leaves {
         if let Output::Layout(name) = &leaf.place {
-            init.preset.leaf(leaf.role, name).map_err(|error| error.explain())?;
+            init.preset.leaf(leaf.role, name)?;
         }
         for name in &leaf.names {
             constraints.check(name).map_err(|error| IssueError::Outside(error).explain())?;
@@ -213,7 +213,7 @@ fn create_authorities(
     let name = init.cn.clone().unwrap_or_else(|| "Certus CA".to_owned());
     let subject = match &init.subject {
         Some(subject) => subject.clone(),
-        None => Subject::common_name(&name).map_err(|error| error.explain())?,
+        None => Subject::common_name(&name)?,
     };
     let issuer_name = format!("{} issuer", subject.first_common_name().unwrap_or(name));
     // Without certificates, `--lifetime` is for the CA.
@@ -232,7 +232,7 @@ fn create_authorities(
     let issuer = (layout == Layout::Private).then(|| {
         Ok::<_, Diagnostic>(NewAuthority {
             place: init.issuer_key.clone(),
-            subject: Subject::common_name(&issuer_name).map_err(|error| error.explain())?,
+            subject: Subject::common_name(&issuer_name)?,
             key_type,
             lifetime: init.issuer_lifetime.unwrap_or(layout.issuer_lifetime()),
             path_len: Some(0),
@@ -240,8 +240,7 @@ fn create_authorities(
         })
     });
     let issuer = issuer.transpose()?;
-    dir.init(&root, issuer.as_ref(), secrets, init.force, now, &mut serials())
-        .map_err(|error| error.explain())
+    dir.init(&root, issuer.as_ref(), secrets, init.force, now, &mut serials()).map_err(Diagnostic::from)
 }
 
 fn has_leaves(init: &CaInit) -> bool {
@@ -279,9 +278,7 @@ fn issue(
     failed: &mut Vec<String>,
 ) -> Result<Vec<certus_cadir::MadeLeaf>, Diagnostic> {
     let mut issued = Vec::new();
-    for outcome in
-        dir.issue_each(signing, leaves, existing, now, &mut serials()).map_err(|error| error.explain())?
-    {
+    for outcome in dir.issue_each(signing, leaves, existing, now, &mut serials())? {
         match outcome {
             Ok(leaf) => issued.push(leaf),
             Err((name, error)) => {
@@ -297,13 +294,12 @@ fn issue(
 fn leaves(init: &CaInit, hosts: &[Host], ca_key_type: KeyType) -> Result<Vec<NewLeaf>, Diagnostic> {
     let lifetime = init.lifetime.given().unwrap_or(init.preset.leaf_lifetime());
     let leaf = |role, name: &str, names: Names, place| {
-        let subject = Subject::of_holder(name, &names).map_err(|error| error.explain())?;
+        let subject = Subject::of_holder(name, &names)?;
         let key = LeafKey::New(init.key_type.unwrap_or(ca_key_type));
         Ok(NewLeaf { role, subject, names, lifetime, key, place, crl_urls: Vec::new(), predecessor: None })
     };
     let servers = hosts.iter().map(|host| {
-        let names = Names::of_holder(&host.name, host.names.clone(), Usage::SERVER);
-        let names = names.map_err(|error| error.explain())?;
+        let names = Names::of_holder(&host.name, host.names.clone(), Usage::SERVER)?;
         leaf(Role::Server, &host.name, names, Output::Layout(host.name.clone()))
     });
     let client = (init.preset == Layout::Fleet)

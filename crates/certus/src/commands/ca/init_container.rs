@@ -12,7 +12,7 @@ use certus_kubernetes::service_files::{
 use certus_kubernetes::service_names;
 use certus_os::files::generations::Generations;
 use certus_pki::jwt::JwtPolicy;
-use certus_pki::{Diagnostic, Explain, KeyType, NameConstraints, PrivateKey, Subject, UnixTime, error_code};
+use certus_pki::{Diagnostic, KeyType, NameConstraints, PrivateKey, Subject, UnixTime, error_code};
 use serde::Serialize;
 
 use crate::args::{CaSelection, InitContainer};
@@ -207,19 +207,18 @@ fn create_ca(path: &Path, now: UnixTime) -> Result<Vec<CreatedCertificate>, Diag
     let layout = Layout::Mesh;
     let root = NewAuthority {
         place: None,
-        subject: Subject::common_name("Certus development CA").map_err(|error| error.explain())?,
+        subject: Subject::common_name("Certus development CA")?,
         key_type: layout.key_type(),
         lifetime: layout.root_lifetime(),
         path_len: Some(0),
         constraints: NameConstraints::default(),
     };
-    let mut dir = CaDir::make(path, layout).map_err(|error| error.explain())?;
+    let mut dir = CaDir::make(path, layout)?;
     if dir.has_root() {
         // Another process was faster.
         return Ok(Vec::new());
     }
-    let made = dir.init(&root, None, &Secrets::default(), false, now, &mut serials());
-    let made = made.map_err(|error| error.explain())?;
+    let made = dir.init(&root, None, &Secrets::default(), false, now, &mut serials())?;
     Ok(made.iter().map(|ca| created_authority(ca, &dir, path)).collect())
 }
 
@@ -234,8 +233,8 @@ fn jwt_key(context: &Context, ca_args: &CaSelection, dir: &CaDir) -> Result<Priv
                 "create it with `certus key create --output jwt.key`, and add it to the Secret of the CA";
             return Err(Diagnostic::new(error_code::FILE, message).hint(hint));
         }
-        let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
-        let text = key.to_pem().map_err(|error| error.explain())?;
+        let key = PrivateKey::generate(KeyType::P256)?;
+        let text = key.to_pem()?;
         match files::write(context, &path, text.as_bytes(), SECRET, false) {
             // Another process was faster.
             Err(diagnostic) if diagnostic.code == error_code::ALREADY_EXISTS => {}

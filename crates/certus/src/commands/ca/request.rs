@@ -2,7 +2,7 @@
 
 use certus_cadir::{Access, CaDir, CaDirError, Layout, Secrets};
 use certus_client::files::in_shell;
-use certus_pki::{Diagnostic, Explain, Subject};
+use certus_pki::{Diagnostic, Subject};
 use serde::Serialize;
 
 use crate::args::RequestIssuer;
@@ -25,24 +25,22 @@ pub(crate) async fn run(context: &Context, args: RequestIssuer) -> Result<Exit, 
         (Some(subject), _) => Ok(subject.clone()),
         (None, name) => Subject::common_name(name.as_deref().unwrap_or_default()),
     };
-    let subject = subject.map_err(|error| error.explain())?;
+    let subject = subject?;
     let passphrase = args.passphrase_file.as_deref().map(secret::passphrase).transpose()?;
     let secrets = Secrets { passphrase, ca_key: None };
     let opened = match CaDir::open(&args.output_dir, Access::Change) {
         Err(CaDirError::NoCa { .. }) => CaDir::make(&args.output_dir, Layout::Private),
         opened => opened,
     };
-    let mut dir = opened.map_err(|error| error.explain())?;
-    let requested = dir
-        .request_issuer(
-            &subject,
-            args.key_type,
-            args.issuer_key.as_ref(),
-            &secrets,
-            args.force,
-            format::now(),
-        )
-        .map_err(|error| error.explain())?;
+    let mut dir = opened?;
+    let requested = dir.request_issuer(
+        &subject,
+        args.key_type,
+        args.issuer_key.as_ref(),
+        &secrets,
+        args.force,
+        format::now(),
+    )?;
     let file = |name: &str| args.output_dir.join(name);
     let next =
         format!("certus ca complete SIGNED.crt --root ROOT.crt --output-dir {}", in_shell(&args.output_dir));

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use certus_cadir::{Access, CaDir, NextRoot};
 use certus_client::files::in_shell;
-use certus_pki::{Certificate, Diagnostic, Explain, UnixTime};
+use certus_pki::{Certificate, Diagnostic, UnixTime};
 use serde::Serialize;
 
 use crate::args::CaRotate;
@@ -35,7 +35,7 @@ pub(crate) async fn run(context: &Context, rotate: CaRotate) -> Result<Exit, Dia
         place: rotate.new_root_key.clone(),
         issuer_place: rotate.issuer_key.clone(),
     };
-    let phase = dir.inventory().map_err(|error| error.explain())?.phase();
+    let phase = dir.inventory()?.phase();
     let makes_root = rotate.emergency || !(rotate.activate || rotate.finish || phase.is_some());
     if !makes_root && (next.key_type.is_some() || next.lifetime.is_some()) {
         let why = Diagnostic::new(certus_pki::error_code::USAGE, "the next root exists already");
@@ -52,7 +52,7 @@ pub(crate) async fn run(context: &Context, rotate: CaRotate) -> Result<Exit, Dia
             "--new-root-key is for the first step, and --issuer-key for --activate, if the CA has an intermediate",
         ));
     }
-    let former = dir.root().map_err(|error| error.explain())?;
+    let former = dir.root()?;
     // The key that --ca-key names may have been replaced, so only the passphrase serves the new CAs.
     let mut passphrase = None;
     let (step, made) = if rotate.emergency {
@@ -70,7 +70,7 @@ pub(crate) async fn run(context: &Context, rotate: CaRotate) -> Result<Exit, Dia
             })?,
         )
     } else if rotate.finish {
-        dir.finish_rotation(rotate.force, now).map_err(|error| error.explain())?;
+        dir.finish_rotation(rotate.force, now)?;
         ("finished", Vec::new())
     } else if let Some(phase) = phase {
         (phase.as_str(), Vec::new())
@@ -115,7 +115,7 @@ fn note_lost_limits(context: &Context, former: &Certificate) {
 }
 
 fn old_ones(dir: &CaDir, now: UnixTime) -> Result<Vec<String>, Diagnostic> {
-    let old = dir.dependents(now).map_err(|error| error.explain())?;
+    let old = dir.dependents(now)?;
     Ok(old.into_iter().map(|(cert, _)| cert.name).collect())
 }
 

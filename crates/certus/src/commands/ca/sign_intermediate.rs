@@ -1,7 +1,7 @@
 //! `certus ca sign-intermediate`: signs the CA of another tool.
 
 use certus_cadir::{Access, CaDir, Existing, NewIntermediate, Role};
-use certus_pki::{Diagnostic, Explain, NameConstraints, Subject, error_code};
+use certus_pki::{Diagnostic, NameConstraints, Subject, error_code};
 use serde::Serialize;
 
 use crate::args::SignIntermediate;
@@ -25,7 +25,7 @@ pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exi
     let crate::files::request::ParsedRequest { request, der, .. } = crate::files::request::read(&sign.csr)?;
     let subject = match (&sign.subject, &sign.cn) {
         (Some(subject), _) => subject.clone(),
-        (None, Some(name)) => Subject::common_name(name).map_err(|error| error.explain())?,
+        (None, Some(name)) => Subject::common_name(name)?,
         (None, None) => crate::files::request::subject(context, &request.claims.subject)?,
     };
     let place = ca_dir::ca_path(&sign.ca_args, None);
@@ -72,8 +72,7 @@ pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exi
         file: (!to_stdout).then(|| sign.out.clone()),
     };
     let existing = if sign.force { Existing::Replace } else { Existing::Refuse };
-    let made =
-        dir.sign_intermediate(&signing, &new, existing, now, serials()()).map_err(|error| error.explain())?;
+    let made = dir.sign_intermediate(&signing, &new, existing, now, serials()())?;
     let made = [made];
     note_limits(context, &made);
     let named = ca_dir::given_dir(&sign.ca_args);
@@ -88,7 +87,7 @@ pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exi
 
 /// Returns the name constraints of the last intermediate with this common name, if its file still has it.
 fn former_constraints(dir: &CaDir, subject: &Subject) -> Result<Option<NameConstraints>, Diagnostic> {
-    let (inventory, name) = (dir.inventory().map_err(|error| error.explain())?, subject.first_common_name());
+    let (inventory, name) = (dir.inventory()?, subject.first_common_name());
     let former = inventory
         .leaves
         .iter()

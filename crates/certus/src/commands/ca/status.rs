@@ -5,7 +5,7 @@ use std::path::Path;
 use certus_cadir::{Access, CaDir, CertStatus, Inventory, Pair};
 use certus_client::files::in_shell;
 use certus_pki::key::KeyInfo;
-use certus_pki::{Certificate, Diagnostic, Explain, UnixTime, reader};
+use certus_pki::{Certificate, Diagnostic, UnixTime, reader};
 use serde::Serialize;
 
 use crate::args::CaSelection;
@@ -59,7 +59,7 @@ pub(crate) async fn run(context: &Context, ca_args: CaSelection) -> Result<Exit,
     let now = format::now();
     let named = ca_dir::ca_path(&ca_args, None);
     let dir = ca_dir::open(&ca_args, None, Access::Read)?;
-    let inventory = dir.inventory().map_err(|error| error.explain())?;
+    let inventory = dir.inventory()?;
     ca_dir::note_unrecorded(context, &inventory);
     ca_dir::note_unknown_revocations(context, &dir)?;
     let layout = dir.layout();
@@ -99,7 +99,7 @@ fn authority(
     inventory: &Inventory,
     now: UnixTime,
 ) -> Result<AuthorityData, Diagnostic> {
-    let all = dir.certificates(&files.cert).map_err(|error| error.explain())?;
+    let all = dir.certificates(&files.cert)?;
     let certificate: &Certificate = &all[0];
     let key_uri = dir.key_uri(&files.key).map(|uri| uri.location().to_string());
     let key_file = match std::fs::read(dir.file(&files.key)).map(zeroize::Zeroizing::new) {

@@ -3,9 +3,7 @@
 use std::path::Path;
 
 use certus_pki::renewal::warning_by_hand_at;
-use certus_pki::{
-    AltName, Certificate, Diagnostic, Explain, Lifetime, Names, Reason, Subject, error_code, pem,
-};
+use certus_pki::{AltName, Certificate, Diagnostic, Lifetime, Names, Reason, Subject, error_code, pem};
 use certus_wire::v1;
 
 use crate::args::{CaSelection, CertificateUse};
@@ -72,8 +70,7 @@ pub(super) async fn sign(
     let managers = context.managers().await?;
     outputs.iter().try_for_each(|output| files::check_writable(output, force))?;
     let chain = managers.sign(request).await?.chain;
-    let leaf =
-        Certificate::from_der(chain.first().map_or(&[], Vec::as_slice)).map_err(|error| error.explain())?;
+    let leaf = Certificate::from_der(chain.first().map_or(&[], Vec::as_slice))?;
     note_wildcard(context, leaf.sans.iter());
     Ok(Signed {
         role: order.role,

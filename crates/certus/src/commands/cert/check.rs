@@ -214,14 +214,14 @@ impl ExpiryCheck {
 
     /// Checks a CA directory by its ledger; reads only the certificates of the CAs.
     fn authority(&mut self, dir: &CaDir, named: &Path, ca: &Path) -> Result<(), Diagnostic> {
-        let inventory = dir.inventory().map_err(|error| error.explain())?;
+        let inventory = dir.inventory()?;
         self.replaced_and_overdue(dir, &inventory, ca);
         let is_due = matches!(self.limit, Limit::Due(_));
         // `--due` lists what `cert renew` renews, and that command does not renew CAs.
         if !is_due {
             let issuers = dir.issuers().into_iter().map(|(_, files)| files.cert);
             for file in std::iter::once(dir.root_files().cert).chain(issuers) {
-                let all = dir.certificates(&file).map_err(|error| error.explain())?;
+                let all = dir.certificates(&file)?;
                 let place = named.join(&file).display().to_string();
                 self.certificates(&place, all.first().and_then(|certificate| certificate.details().ok()));
             }

@@ -287,7 +287,7 @@ fn pkcs12(
         let ders: Vec<&[u8]> = chain.iter().map(|certificate| certificate.der.as_slice()).collect();
         identity_to_pkcs12(name, key, &ders, passphrase, strength)
     };
-    made.map(|file| (Zeroizing::new(file), material.key.is_some())).map_err(|error| error.explain())
+    made.map(|file| (Zeroizing::new(file), material.key.is_some())).map_err(Diagnostic::from)
 }
 
 fn pem_text(
@@ -329,8 +329,8 @@ fn key_text(
             "use --key-form pkcs8. If the passphrase is for the input file, use --key-passphrase-file FILE",
         ));
     }
-    let key = PrivateKey::from_pkcs8_der(key.pkcs8_der()).map_err(|error| error.explain())?;
-    key.to_encrypted_pem(passphrase).map(Zeroizing::new).map_err(|error| error.explain())
+    let key = PrivateKey::from_pkcs8_der(key.pkcs8_der())?;
+    key.to_encrypted_pem(passphrase).map(Zeroizing::new).map_err(Diagnostic::from)
 }
 
 fn key_der(export: &Export, key: &AnyPrivateKey) -> Result<(&'static str, Zeroizing<Vec<u8>>), Diagnostic> {

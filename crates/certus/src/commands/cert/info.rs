@@ -6,7 +6,7 @@ use std::path::Path;
 
 use certus_cadir::Access;
 use certus_pki::inspect::Details;
-use certus_pki::{Certificate, Diagnostic, Explain, NodeId, Role, UnixTime, error_code};
+use certus_pki::{Certificate, Diagnostic, NodeId, Role, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 
@@ -53,8 +53,8 @@ pub(crate) async fn run(context: &Context, info: Info) -> Result<Exit, Diagnosti
 /// Shows a certificate that a CA in files issued, by name or serial.
 fn show_of_ledger(context: &Context, object: &str, info: &Info) -> Result<Exit, Diagnostic> {
     let dir = ca_dir::open(&info.ca_args, None, Access::Read)?;
-    let inventory = dir.inventory().map_err(|error| error.explain())?;
-    let found = inventory.known(object, format::now()).map_err(|error| error.explain())?;
+    let inventory = dir.inventory()?;
+    let found = inventory.known(object, format::now())?;
     let saved = found.iter().rev().map(|(issued, _)| *issued).find(|issued| !issued.file.is_empty());
     let newest = saved.ok_or_else(|| {
         Diagnostic::new(
@@ -151,7 +151,7 @@ async fn show_issued(context: &Context, name: &str, info: &Info) -> Result<Exit,
     let mut entries = Vec::new();
     let mut text = Vec::new();
     for service in &services {
-        let certificate = Details::read(&service.der).map_err(|error| error.explain())?;
+        let certificate = Details::read(&service.der)?;
         let cert = format::of_service(service);
         let mut about = record(&cert, now);
         if !service.account.is_empty() {
@@ -170,7 +170,7 @@ async fn show_issued(context: &Context, name: &str, info: &Info) -> Result<Exit,
         if cert.der.is_empty() {
             return Err(unrecorded(cert));
         }
-        let certificate = Details::read(&cert.der).map_err(|error| error.explain())?;
+        let certificate = Details::read(&cert.der)?;
         text.push(format!("{}\n{}", certificate_text(&certificate, info, now), record(cert, now)));
         let issued = Some(IssuedData::of(cert, now));
         entries.push(Entry {

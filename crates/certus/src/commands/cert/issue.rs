@@ -5,7 +5,7 @@ mod pkcs12;
 
 use certus_cadir::{Existing, Layout, LeafKey, NewLeaf, Output, Role};
 use certus_client::home;
-use certus_pki::{Csr, Diagnostic, Explain, KeyType, Names, PrivateKey, Subject, Usage, error_code};
+use certus_pki::{Csr, Diagnostic, KeyType, Names, PrivateKey, Subject, Usage, error_code};
 use serde::Serialize;
 
 use self::former::Former;
@@ -29,8 +29,7 @@ pub(crate) async fn run(context: &Context, issue: Issue) -> Result<Exit, Diagnos
     let now = format::now();
     note_order(context, issue.subject.as_ref());
     let holder = holder_name(&issue)?;
-    let others = Names::new(issue.names.all().map_err(|error| error.explain())?);
-    let others = others.map_err(|error| error.explain())?;
+    let others = Names::new(issue.names.all()?)?;
     // Check the names before the prompt for a passphrase. A directory for development adds local names.
     let named = names(&holder, others.clone(), issue.role);
     if issue.cluster {
@@ -64,7 +63,7 @@ pub(crate) async fn run(context: &Context, issue: Issue) -> Result<Exit, Diagnos
         true => Former::in_directory(&dir, &leaf, container.iter().flat_map(Pkcs12::replaced).collect()),
         false => Ok(Former::default()),
     };
-    let former = former.map_err(|error| error.explain())?;
+    let former = former?;
     let key_type = issue.key_type.or(former.key_type());
     let shorter = former.lifetime().filter(|former| *former < leaf.lifetime);
     let leaf = NewLeaf {
@@ -86,8 +85,7 @@ pub(crate) async fn run(context: &Context, issue: Issue) -> Result<Exit, Diagnos
         return Ok(Exit::Done);
     }
     let existing = if issue.force { Existing::Replace } else { Existing::Refuse };
-    let made =
-        dir.issue(&signing, vec![leaf], existing, now, &mut serials()).map_err(|error| error.explain())?;
+    let made = dir.issue(&signing, vec![leaf], existing, now, &mut serials())?;
     dir.inventory().iter().for_each(|inventory| ca_dir::note_adopted(context, inventory));
     note_limits(context, &made);
     let named = ca_dir::ca_path(&issue.ca_args, output);
@@ -108,7 +106,7 @@ async fn issue_by_cluster(
     let container = Pkcs12::of(context, issue)?;
     let dir = issue.output_dir.clone().unwrap_or_default();
     let pair = || {
-        let pair = Layout::Mesh.leaf(role(issue.role), holder).map_err(|error| error.explain())?;
+        let pair = Layout::Mesh.leaf(role(issue.role), holder)?;
         Ok::<_, Diagnostic>((dir.join(pair.cert), dir.join(pair.key)))
     };
     let replaced = match &container {
@@ -119,13 +117,13 @@ async fn issue_by_cluster(
     let subject = subject(issue, holder, &names)?;
     let former = Former::of_cluster(context, issue, &subject, &replaced).await?;
     let key_type = issue.key_type.or(former.key_type()).unwrap_or(KeyType::P256);
-    let key = PrivateKey::generate(key_type).map_err(|error| error.explain())?;
+    let key = PrivateKey::generate(key_type)?;
     let order = Order {
         role: issue.role,
         subject: former.subject(issue, subject),
         names: former.names(context, issue, names)?,
         lifetime: issue.lifetime.given().or(former.lifetime()),
-        csr: Csr::make(&key, "certus").map_err(|error| error.explain())?,
+        csr: Csr::make(&key, "certus")?,
     };
     note_nameless(context, issue.role, &order.names);
     if let Some(container) = container {
@@ -138,7 +136,7 @@ async fn issue_by_cluster(
     output_file::check(&cert_file, Ending::Certificate, &[])?;
     output_file::check(&key_file, Ending::Key, &[])?;
     std::fs::create_dir_all(&dir).map_err(|error| files::cannot_write(&dir, &error))?;
-    let key_pem = key.to_pem().map_err(|error| error.explain())?;
+    let key_pem = key.to_pem()?;
     let signed = by_cluster::sign(context, order, &[&cert_file, &key_file], issue.force).await?;
     let saved =
         files::write(context, &key_file, key_pem.as_bytes(), files::SECRET, issue.force).and_then(|()| {
@@ -160,7 +158,7 @@ async fn issue_by_cluster(
 fn subject(issue: &Issue, holder: &str, names: &Names) -> Result<Subject, Diagnostic> {
     match &issue.subject {
         Some(subject) => Ok(subject.clone()),
-        None => Subject::of_holder(holder, names).map_err(|error| error.explain()),
+        None => Subject::of_holder(holder, names).map_err(Diagnostic::from),
     }
 }
 
@@ -178,13 +176,13 @@ fn holder_name(issue: &Issue) -> Result<String, Diagnostic> {
 }
 
 fn names(holder: &str, others: Names, role: CertificateUse) -> Result<Names, Diagnostic> {
-    Names::of_holder(holder, others, usage(role)).map_err(|error| error.explain())
+    Names::of_holder(holder, others, usage(role)).map_err(Diagnostic::from)
 }
 
 /// Adds the names by which clients on the same machine connect.
 fn with_local(names: Names) -> Result<Names, Diagnostic> {
     let local = ["localhost", "127.0.0.1", "::1"].iter().filter_map(|name| name.parse().ok());
-    Names::new(names.iter().cloned().chain(local)).map_err(|error| error.explain())
+    Names::new(names.iter().cloned().chain(local)).map_err(Diagnostic::from)
 }
 
 /// Returns the role in a CA directory.

@@ -156,13 +156,12 @@ fn renew_part(
     signing: &Signing,
     now: UnixTime,
 ) -> Result<Vec<CreatedCertificate>, Diagnostic> {
-    part.plan.skip_refused(dir, signing, now, serials()()).map_err(|error| error.explain())?;
+    part.plan.skip_refused(dir, signing, now, serials()())?;
     note_other_issuer(context, dir, part);
     let Part { plan, expiry, .. } = part;
     note_same_keys(context, &plan.renewals);
     note_extensions(context, &plan.renewals, signing);
-    let renewed = dir.renew(signing, plan, renew.revoke, now, &mut serials());
-    let (made, revoked) = renewed.map_err(|error| error.explain())?;
+    let (made, revoked) = dir.renew(signing, plan, renew.revoke, now, &mut serials())?;
     note_limits(context, &made);
     plan.is_limited_by_ca |= renew.due && expiry.is_near(now) && made.iter().any(|leaf| leaf.shortened);
     if !revoked.is_empty() {
@@ -181,12 +180,12 @@ fn plan_renewals(
     signings: &BTreeMap<RenewedBy, Signing>,
     now: UnixTime,
 ) -> Result<Vec<Part>, Diagnostic> {
-    let inventory = dir.inventory().map_err(|error| error.explain())?;
-    inventory.check_decided().map_err(|error| error.explain())?;
+    let inventory = dir.inventory()?;
+    inventory.check_decided()?;
     let is_named =
         renew.ca_args.ca_key.is_some() || ca_dir::names_issuer(dir, &ca_dir::ca_path(&renew.ca_args, None));
     let signers = if is_named { Ok(RenewalSigners::default()) } else { dir.renewal_signers(&inventory, now) };
-    let signers = signers.map_err(|error| error.explain())?;
+    let signers = signers?;
     let (mut named, mut unknown) = (Vec::new(), Vec::new());
     for object in &renew.objects {
         match renewable(dir, &inventory, object, now) {
@@ -211,7 +210,7 @@ fn plan_renewals(
         keep_key: renew.keep_key,
         key_type: renew.key_type,
         lifetime: renew.lifetime.given(),
-        more_names: renew.names.all().map_err(|error| error.explain())?,
+        more_names: renew.names.all()?,
     };
     let part = |by: RenewedBy| {
         let expiry = CaExpiry::of(dir, &renew.ca_args, &by, signings.get(&by), inventory.phase(), now)?;

@@ -2,7 +2,7 @@
 
 use certus_cadir::{Existing, LeafKey, NameSelection, NewLeaf, Output};
 use certus_pki::csr_policy::NamePolicy;
-use certus_pki::{AltName, Certificate, Diagnostic, Explain, Names, PrivateKey, Signer, Subject, error_code};
+use certus_pki::{AltName, Certificate, Diagnostic, Names, PrivateKey, Signer, Subject, error_code};
 use serde::Serialize;
 
 use crate::args::{CertificateUse, Sign};
@@ -33,7 +33,7 @@ pub(crate) async fn run(context: &Context, sign: Sign) -> Result<Exit, Diagnosti
     let claims = &parsed.request.claims;
     let subject = match (&sign.subject, &sign.cn) {
         (Some(subject), _) => subject.clone(),
-        (None, Some(name)) => Subject::common_name(name).map_err(|error| error.explain())?,
+        (None, Some(name)) => Subject::common_name(name)?,
         (None, None) => files::request::subject(context, &claims.subject)?,
     };
     let selection = NameSelection {
@@ -74,8 +74,7 @@ pub(crate) async fn run(context: &Context, sign: Sign) -> Result<Exit, Diagnosti
         predecessor: None,
     };
     let existing = if sign.force { Existing::Replace } else { Existing::Refuse };
-    let made =
-        dir.issue(&signing, vec![leaf], existing, now, &mut serials()).map_err(|error| error.explain())?;
+    let made = dir.issue(&signing, vec![leaf], existing, now, &mut serials())?;
     dir.inventory().iter().for_each(|inventory| ca_dir::note_adopted(context, inventory));
     note_limits(context, &made);
     made.iter().for_each(|leaf| note_other_key(context, &sign.out, &leaf.certificate));
@@ -193,8 +192,8 @@ fn name_policy(sign: &Sign) -> Result<NamePolicy, Diagnostic> {
     if sign.names.is_empty() {
         return Ok(NamePolicy::None);
     }
-    let names = sign.names.all().map_err(|error| error.explain())?;
-    Names::new(names).map(NamePolicy::Listed).map_err(|error| error.explain())
+    let names = sign.names.all()?;
+    Names::new(names).map(NamePolicy::Listed).map_err(Diagnostic::from)
 }
 
 fn note_left_out(context: &Context, parsed: &ParsedRequest, names: &Names) {

@@ -109,13 +109,13 @@ async fn subject(verify: &Verify) -> Result<Subject, Diagnostic> {
     let object = verify.leaf.to_str().unwrap_or_default();
     let Some(target) = Target::of(object, &verify.server)? else {
         let asked = verify.server.server_name.as_deref().map(str::parse::<AltName>).transpose();
-        let names = names.into_iter().chain(asked.map_err(|error| error.explain())?).collect();
+        let names = names.into_iter().chain(asked?).collect();
         let shown = crate::input::display_path(&verify.leaf);
         let chain = certificates(&verify.leaf)?;
         return Ok(Subject { shown, chain, purpose: side, names, ca_bundle: None, is_server: false });
     };
     let served = crate::probe::fetch(&target).await?;
-    let dialed = || target.server_name.parse::<AltName>().map(|name| vec![name]).map_err(|e| e.explain());
+    let dialed = || target.server_name.parse::<AltName>().map(|name| vec![name]).map_err(Diagnostic::from);
     Ok(Subject {
         chain: served.chain.into_iter().map(|certificate| certificate.der).collect(),
         purpose: side.or(Some(Purpose::Server)),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use certus_cadir::{Access, CaDir, CaDirError, Handover, KeyStaysOut, Signing};
 use certus_client::files::in_shell;
-use certus_pki::{Certificate, Diagnostic, Explain, UnixTime, error_code};
+use certus_pki::{Certificate, Diagnostic, UnixTime, error_code};
 use certus_server::{CaInFiles, CrossSign};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -55,7 +55,7 @@ impl Adoption {
             passphrase_file: init.ca_passphrase_file.clone(),
         };
         let mut dir = ca_dir::open(&selection, None, Access::Change)?;
-        let inventory = dir.inventory().map_err(|error| error.explain())?;
+        let inventory = dir.inventory()?;
         if let Some(phase) = inventory.phase() {
             let message = "the root of this CA is being replaced";
             return Err(Diagnostic::new(error_code::ROOT_ROTATION, message)
@@ -63,8 +63,8 @@ impl Adoption {
                 .hint("finish that first: certus ca rotate --finish"));
         }
         let now = format::now();
-        let root = dir.root().map_err(|error| error.explain())?;
-        let unknown = dir.check_whole_tree(&inventory, now).map_err(|error| error.explain())?;
+        let root = dir.root()?;
+        let unknown = dir.check_whole_tree(&inventory, now)?;
         if root.issuer_der != root.subject_der {
             let why = Diagnostic::new(
                 error_code::IMPORT,
@@ -224,10 +224,9 @@ fn cross_sign(
             );
         }
         let Some(signing) = &signing else {
-            return dir.lock().record_adoption(now).map(|()| None).map_err(|error| error.explain());
+            return dir.lock().record_adoption(now).map(|()| None).map_err(Diagnostic::from);
         };
-        let cross = dir.lock().cross_sign(signing, root, now, serials()());
-        let cross = cross.map_err(|error| error.explain())?;
+        let cross = dir.lock().cross_sign(signing, root, now, serials()())?;
         *is_cross_signed.lock() = cross.is_some();
         Ok(cross)
     })

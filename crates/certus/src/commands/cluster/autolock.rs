@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
 use certus_pki::key::Passphrase;
-use certus_pki::{Diagnostic, Explain, error_code};
+use certus_pki::{Diagnostic, error_code};
 use serde::{Deserialize, Serialize};
 
 use crate::args::{AutolockCommand, UnlockKeyArgs};
@@ -125,7 +125,7 @@ pub(crate) fn given_or_new_key(own: Option<Passphrase>) -> Result<(Passphrase, b
             "the new unlock key would be lost: standard output is /dev/null",
         )
         .hint("redirect it to a new file, or give your own key with --passphrase-file FILE")),
-        None => Ok((certus_server::fresh_unlock_key().map_err(|error| error.explain())?, true)),
+        None => Ok((certus_server::fresh_unlock_key()?, true)),
     }
 }
 

@@ -126,7 +126,7 @@ pub(crate) fn file_or_newest(path: &Path, passphrase: &Passphrase) -> Result<Pat
     if !path.is_dir() {
         return Ok(path.to_owned());
     }
-    backup::newest_in(path, passphrase).map_err(|error| error.explain())?.ok_or_else(|| {
+    backup::newest_in(path, passphrase)?.ok_or_else(|| {
         Diagnostic::new(
             error_code::FILE,
             format!("{} has no backup that is named by its time", path.display()),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use certus_client::operator::ManagerClient;
-use certus_pki::{Certificate, Csr, Diagnostic, Explain, Lifetime, NameConstraints, Signer, error_code, pem};
+use certus_pki::{Certificate, Csr, Diagnostic, Lifetime, NameConstraints, Signer, error_code, pem};
 use certus_server::EffectReport;
 use certus_wire::v1;
 use certus_wire::v1::company_root_request::Step;
@@ -110,7 +110,7 @@ pub(super) fn text(company: &v1::CompanySignature) -> Vec<(&'static str, String)
 pub(super) async fn request(context: &Context, args: RequestRoot) -> Result<Exit, Diagnostic> {
     files::check_writable(&args.output, args.force)?;
     let reply = context.managers().await?.company_root(of_step(Step::Request)).await?;
-    let root = Certificate::from_der(&reply.root).map_err(|error| error.explain())?;
+    let root = Certificate::from_der(&reply.root)?;
     let der = if reply.request.is_empty() { sign_offline(context, &args, &root)? } else { reply.request };
     let key_id: Vec<String> = root.key_id().iter().map(|byte| format!("{byte:02X}")).collect();
     let report = Requested {
@@ -167,7 +167,7 @@ fn sign_offline(context: &Context, args: &RequestRoot, root: &Certificate) -> Re
         return Err(Diagnostic::new(error_code::KEY_MISMATCH, "this is not the key of the active root")
             .compared(root.key_hash().short(), key.public_key().hash().short()));
     }
-    Csr::make_for_root(&key, root).map_err(|error| error.explain())
+    Csr::make_for_root(&key, root).map_err(Diagnostic::from)
 }
 
 pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Exit, Diagnostic> {

@@ -141,8 +141,8 @@ fn refuse_without_root(answer: &v1::RevocationListSet) -> Result<(), Diagnostic>
 }
 
 fn data(list: &v1::RevocationList) -> Result<ListData, Diagnostic> {
-    let crl = Crl::from_der(&list.der).map_err(|error| error.explain())?;
-    let key_hash = certus_wire::hash("revocation list", &list.ca).map_err(|error| error.explain())?;
+    let crl = Crl::from_der(&list.der)?;
+    let key_hash = certus_wire::hash("revocation list", &list.ca)?;
     Ok(ListData {
         issuer: crl.issuer.to_string(),
         key_hash: Sha256::to_string(&key_hash),

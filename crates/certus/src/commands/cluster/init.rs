@@ -44,7 +44,7 @@ pub(crate) async fn run(context: &Context, init: Init) -> Result<Exit, Diagnosti
     let home = context.home()?;
     let data_dir = context.data_dir(init.data_dir.clone(), "manager")?;
     // Check the cluster before the identity: --force replaces an identity, never a cluster.
-    certus_server::refuse_existing_manager(&data_dir).map_err(|error| error.explain())?;
+    certus_server::refuse_existing_manager(&data_dir)?;
     if !init.force {
         home.refuse_replacing()?;
     }
@@ -79,8 +79,7 @@ pub(crate) async fn run(context: &Context, init: Init) -> Result<Exit, Diagnosti
     }
     let address = dialable(init.listen);
     let save_identity = |created: &InitResult| keep(home, &name, created, &address);
-    let created = certus_server::init_cluster_with(&options, system_clock(), save_identity).await;
-    let created = created.map_err(|error| error.explain())?;
+    let created = certus_server::init_cluster_with(&options, system_clock(), save_identity).await?;
     // The manager runs in this process, and must not hold the lock of the adopted CA's directory.
     options.adopt = None;
     let (adopted, adopted_text) = adoption.map(Adoption::report).unzip();

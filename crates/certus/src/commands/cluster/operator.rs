@@ -56,9 +56,8 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
     }
     let token = token(&data_dir, &id).await?;
     let is_pinned = |root: &Root| token.pin().matches(&root.key_hash());
-    let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
-    let joined = join(&address, &token, Role::Client, &id, &key, &system_clock()).await;
-    let joined = joined.map_err(|error| error.explain())?;
+    let key = PrivateKey::generate(KeyType::P256)?;
+    let joined = join(&address, &token, Role::Client, &id, &key, &system_clock()).await?;
     let fresh = NewCredentials { key: &key, chain: &joined.chain, bundle: &joined.bundle };
     let cluster = joined.identity.cluster.clone();
     let pinned = joined.bundle.roots().iter().find(|root| is_pinned(root));

@@ -1,6 +1,6 @@
 //! `certus cluster recover`: continues the cluster with one remaining manager.
 
-use certus_pki::{Diagnostic, Explain, error_code};
+use certus_pki::{Diagnostic, error_code};
 use certus_runtime::clock::system_clock;
 use certus_server::EffectReport;
 use certus_server::managers::recover::{self, RecoveryPreview};
@@ -36,7 +36,7 @@ struct Other {
 
 pub(crate) async fn run(context: &Context, args: Recover) -> Result<Exit, Diagnostic> {
     let data_dir = context.data_dir(args.data_dir, "manager")?;
-    let preview = recover::preview(&data_dir).map_err(|error| error.explain())?;
+    let preview = recover::preview(&data_dir)?;
     context.terminal.info(&preview_text(&preview));
     let is_other = |name: &String| preview.others.iter().any(|(member, _)| preview.name(*member) == *name);
     if let Some(unknown) = args.abandon.iter().find(|name| !is_other(name)) {
@@ -45,7 +45,7 @@ pub(crate) async fn run(context: &Context, args: Recover) -> Result<Exit, Diagno
             Diagnostic::new(error_code::USAGE, text).hint("use an id from the list above with --abandon")
         );
     }
-    preview.refuse_if_others_answer(&args.abandon, &system_clock()).await.map_err(|error| error.explain())?;
+    preview.refuse_if_others_answer(&args.abandon, &system_clock()).await?;
     for abandoned in &args.abandon {
         context.terminal.note(&format!(
             "{abandoned} still answers: until you stop it, there are two clusters with one name, and nodes or commands \
@@ -62,8 +62,7 @@ pub(crate) async fn run(context: &Context, args: Recover) -> Result<Exit, Diagno
         return Err(Diagnostic::new(error_code::USAGE, "nothing was changed")
             .hint("add --yes to continue without a prompt"));
     }
-    let recovered = recover::recover(&data_dir, system_clock()).await;
-    let recovered = recovered.map_err(|error| error.explain())?;
+    let recovered = recover::recover(&data_dir, system_clock()).await?;
     let names = &recovered.preview.names;
     let other = |(member, address): &(u64, String)| Other {
         member: *member,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use certus_client::files::in_shell;
-use certus_pki::{Diagnostic, Explain, Grant, NodeId, error_code};
+use certus_pki::{Diagnostic, Grant, NodeId, error_code};
 use certus_runtime::clock::system_clock;
 use certus_server::EffectReport;
 use certus_server::backup::{self, RestoreOptions, Restored, RootReplaced};
@@ -101,7 +101,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     let begin = Instant::now();
     let restored = backup::restore(&options, system_clock(), progress).await;
     context.terminal.progress("");
-    let restored = restored.map_err(|error| error.explain())?;
+    let restored = restored?;
     note_tokens(context, &restored);
     if args.verify {
         let report =

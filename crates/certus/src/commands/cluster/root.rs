@@ -113,8 +113,7 @@ async fn take_into_token(
         (Some(uri), Some(target)) if target.location().to_string() != uri => return Err(stays_in(&uri)),
         (Some(uri), _) => uri,
         (None, Some(target)) => {
-            let key = PrivateKey::from_pem_with(&exported.key, Some(&passphrase))
-                .map_err(|error| error.explain())?;
+            let key = PrivateKey::from_pem_with(&exported.key, Some(&passphrase))?;
             TokenKey::import(&target, &key).map_err(|why| why.fact("root", "it stays online"))?;
             context.terminal.note("earlier backups still contain the root's key; `root rotate --new-root-key URI` makes one that was never in a file");
             target.location().to_string()

@@ -75,8 +75,7 @@ pub(crate) async fn run(context: &Context, rotate: RotateRoot) -> Result<Exit, D
     request.force = Some(rotate.force);
     request.root_key_type = rotate.root_key_type.unwrap_or_default();
     if let Some(subject) = rotate.subject {
-        let subject =
-            if rotate.utf8 { subject } else { subject.printable().map_err(|error| error.explain())? };
+        let subject = if rotate.utf8 { subject } else { subject.printable()? };
         request.subject = subject.der().to_vec();
     }
     request.in_files = rotate.new_root_key == Some(KeyPlace::File);
@@ -310,11 +309,11 @@ async fn sign_next_root(
 ) -> Result<Vec<u8>, Diagnostic> {
     let prepare = v1::RotateRootRequest { step: Step::Prepare.into(), copies_root: true, ..request.clone() };
     let prepared = managers.rotate_root(prepare).await?;
-    let next = Certificate::from_der(&prepared.root).map_err(|error| error.explain())?;
+    let next = Certificate::from_der(&prepared.root)?;
     let cluster: ClusterName = managers.cluster().clone();
     let former = Issuer::from_der(&prepared.former);
     let serial = serials()();
-    let former = former.map_err(|error| error.explain())?;
+    let former = former?;
     cross_sign(&former, &next, &cluster, serial, key)
 }
 

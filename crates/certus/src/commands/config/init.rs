@@ -102,7 +102,7 @@ fn of_options(options: &InitAgent, now: UnixTime) -> Result<Plan, Diagnostic> {
         (ca, _, _, Some(ca_key)) => {
             let passphrase = options.passphrase_file.as_deref().map(secret::passphrase).transpose()?;
             let key = match certus_cadir::token_of(ca_key) {
-                Some(_) => Secrets::default().open(ca_key).map_err(|error| error.explain())?,
+                Some(_) => Secrets::default().open(ca_key)?,
                 None => PrivateKey::from_pem_with(&key_in(ca_key, passphrase.as_ref())?, passphrase.as_ref())
                     .map(CaKey::Memory)
                     .map_err(|error| error.explain().fact("file", ca_key.display()))?,
@@ -137,7 +137,7 @@ fn names(options: &InitAgent, name: &str) -> Result<Vec<AltName>, Diagnostic> {
     let dns = options.dns.iter().map(|name| AltName::dns(name));
     let ip = options.ip.iter().map(|ip| AltName::ip(ip));
     let own = AltName::dns(name).ok().filter(|_| options.dns.is_empty());
-    own.into_iter().map(Ok).chain(dns).chain(ip).collect::<Result<_, _>>().map_err(|error| error.explain())
+    own.into_iter().map(Ok).chain(dns).chain(ip).collect::<Result<_, _>>().map_err(Diagnostic::from)
 }
 
 fn report(plan: &Plan, options: &InitAgent) -> Result<Report, Diagnostic> {
@@ -153,7 +153,7 @@ fn report(plan: &Plan, options: &InitAgent) -> Result<Report, Diagnostic> {
         });
     };
     let first = |pem: &str| {
-        let read = certus_pki::Certificate::many_from_pem(pem).map_err(|error| error.explain());
+        let read = certus_pki::Certificate::many_from_pem(pem).map_err(Diagnostic::from);
         read.map(|mut all| all.swap_remove(0))
     };
     Ok(Report {

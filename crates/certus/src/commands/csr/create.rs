@@ -18,16 +18,15 @@ pub(crate) async fn run(context: &Context, new: CsrNew) -> Result<Exit, Diagnost
     let passphrase = new.passphrase_file.as_deref().map(secret::passphrase).transpose()?;
     let key = PrivateKey::from_pem_with(&key_in(&new.key, passphrase.as_ref())?, passphrase.as_ref())
         .map_err(|error| error.explain().fact("file", crate::input::display_path(&new.key)))?;
-    let names =
-        Names::new(new.names.all().map_err(|error| error.explain())?).map_err(|error| error.explain())?;
+    let names = Names::new(new.names.all()?)?;
     let subject = match &new.subject {
         Some(subject) => subject.clone(),
-        None => Subject::of_holder(new.cn.as_deref().unwrap_or_default(), &names).map_err(|e| e.explain())?,
+        None => Subject::of_holder(new.cn.as_deref().unwrap_or_default(), &names)?,
     };
     if subject.is_empty() && names.is_empty() {
         return Err(IssueError::Nameless.explain());
     }
-    let der = Csr::make_for(&key, &subject, &names).map_err(|error| error.explain())?;
+    let der = Csr::make_for(&key, &subject, &names)?;
     let text = pem::encode(pem::CERTIFICATE_REQUEST, &der);
     let content = if Ending::of(&new.out) == Some(Ending::Der) { der.as_slice() } else { text.as_bytes() };
     files::write(context, &new.out, content, PUBLIC, new.force)?;

@@ -8,9 +8,7 @@ use certus_client::files::{IdentityDir, NodeDir};
 use certus_client::home::{Home, KnownCluster, operator_id};
 use certus_client::operator::ManagerClient;
 use certus_node::{Backend, ForWorker, ListenerSpec, Node, NodeBuilder, PeerSpec, Settings, Transport};
-use certus_pki::{
-    ClusterName, Diagnostic, Explain, JoinToken, NodeId, Role, Root, ServiceName, SpiffeId, error_code,
-};
+use certus_pki::{ClusterName, Diagnostic, JoinToken, NodeId, Role, Root, ServiceName, SpiffeId, error_code};
 use certus_runtime::clock::system_clock;
 use certus_server::{InitOptions, Manager, ManagerOptions};
 use certus_wire::v1;
@@ -65,8 +63,7 @@ impl DevCluster {
         if !certus_server::has_manager(&data) {
             let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, API_PORT));
             let options = InitOptions::new(name.clone(), data.clone(), listen, parsed("m1")?, operator_id());
-            let created = certus_server::init_cluster(&options, system_clock()).await;
-            let created = created.map_err(|error| error.explain())?;
+            let created = certus_server::init_cluster(&options, system_clock()).await?;
             init::keep(&home, &name, &created, &listen.to_string())?;
         }
         let manager = on_free_port(API_PORT, |listen| {
@@ -112,7 +109,7 @@ impl DevCluster {
                 ListenerSpec::new(PAYMENTS, Transport::OF_SERVICES, NOWHERE.to_string(), forward, allow);
             let start = self.worker(id, Some(&payments)).await?;
             let node = start(vec![listener.replica_of(payments.clone())], Vec::new()).start().await;
-            self.replicas.push((node.map_err(|error| error.explain())?, service));
+            self.replicas.push((node?, service));
         }
         let (start, expected) = (self.worker(WEB_2, None).await?, worker(WEB_1)?);
         let second = on_free_port(ENTRANCE_PORT, |listen| {
@@ -205,8 +202,7 @@ impl DevCluster {
     ) -> Result<impl Fn(Vec<ListenerSpec>, Vec<PeerSpec>) -> NodeBuilder<ForWorker> + use<>, Diagnostic> {
         let data = self.dir.join(id);
         let node: NodeId = parsed(id)?;
-        let enrolled = NodeDir::open(&data).and_then(|dir| dir.enrolled(Role::Worker));
-        let enrolled = enrolled.map_err(|error| error.explain())?;
+        let enrolled = NodeDir::open(&data).and_then(|dir| dir.enrolled(Role::Worker))?;
         // A worker with a certificate needs the token only if it was revoked the last time.
         let token = self.token(id, member_of, enrolled.contains(&node)).await?;
         let manager = self.manager.address().to_string();
@@ -231,12 +227,12 @@ pub(crate) fn worker(id: &str) -> Result<SpiffeId, Diagnostic> {
 }
 
 /// Starts something on the preferred loopback port, or on any if that is taken.
-async fn on_free_port<T, E: Explain, F: Future<Output = Result<T, E>>>(
+async fn on_free_port<T, E: Into<Diagnostic>, F: Future<Output = Result<T, E>>>(
     preferred: u16,
     start: impl Fn(SocketAddr) -> F,
 ) -> Result<T, Diagnostic> {
-    match start(SocketAddr::from((Ipv4Addr::LOCALHOST, preferred))).await.map_err(|error| error.explain()) {
-        Err(why) if why.code == error_code::LISTEN => start(NOWHERE).await.map_err(|error| error.explain()),
+    match start(SocketAddr::from((Ipv4Addr::LOCALHOST, preferred))).await.map_err(Into::into) {
+        Err(why) if why.code == error_code::LISTEN => start(NOWHERE).await.map_err(Into::into),
         started => started,
     }
 }

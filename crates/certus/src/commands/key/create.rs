@@ -1,6 +1,6 @@
 //! `certus key create`: creates a private key.
 
-use certus_pki::{Diagnostic, Explain, PrivateKey, Signer, pem};
+use certus_pki::{Diagnostic, PrivateKey, Signer, pem};
 use serde::Serialize;
 
 use crate::args::KeyNew;
@@ -20,13 +20,13 @@ struct Report {
 pub(crate) async fn run(context: &Context, new: KeyNew) -> Result<Exit, Diagnostic> {
     let passphrase = new.passphrase_file.as_deref().map(secret::passphrase).transpose()?;
     output_file::check(&new.out, Ending::Key, new.passphrase_file.as_deref().as_slice())?;
-    let key = PrivateKey::generate(new.key_type).map_err(|error| error.explain())?;
+    let key = PrivateKey::generate(new.key_type)?;
     let text = match &passphrase {
         Some(passphrase) => key.to_encrypted_pem(passphrase).map(Into::into),
         None => key.to_pem(),
     };
-    let text: zeroize::Zeroizing<String> = text.map_err(|error| error.explain())?;
-    let blocks = pem::decode(&text).map_err(|error| error.explain())?;
+    let text: zeroize::Zeroizing<String> = text?;
+    let blocks = pem::decode(&text)?;
     let der = blocks.first().filter(|_| Ending::of(&new.out) == Some(Ending::Der));
     files::write(
         context,

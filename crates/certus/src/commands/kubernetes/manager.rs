@@ -9,7 +9,7 @@ use certus_kubernetes::bootstrap::{BootstrapOptions, NewPod};
 use certus_kubernetes::join_secret::Pod;
 use certus_node::admin::{Admin, AdminPorts, serve_ports};
 use certus_pki::key::Passphrase;
-use certus_pki::{Diagnostic, Explain, error_code};
+use certus_pki::{Diagnostic, error_code};
 use certus_server::{Manager, ManagerOptions};
 use serde::de::IgnoredAny;
 use tokio_util::sync::CancellationToken;
@@ -104,7 +104,7 @@ impl Probes {
         };
         let stop = CancellationToken::new();
         let serving = serve_ports(admin_ports(args), admin, stop.clone()).await;
-        Ok(Probes { stop, serving: serving.map_err(|error| error.explain())? })
+        Ok(Probes { stop, serving: serving? })
     }
 
     /// Closes the ports, which the manager opens again.

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use certus_kubernetes::publish::{self, FileContent};
-use certus_pki::{Diagnostic, Explain};
+use certus_pki::Diagnostic;
 use serde::Serialize;
 use zeroize::Zeroizing;
 
@@ -30,7 +30,7 @@ pub(crate) async fn run(context: &Context, args: KubernetesPublish) -> Result<Ex
     let client = super::client(&args.service_account_dir, "kubectl create configmap, kubectl create secret")?;
     let mut report = Report { namespace: client.namespace().to_owned(), published: Vec::new() };
     for (name, data) in objects {
-        client.publish(&name, &data).await.map_err(|error| error.explain())?;
+        client.publish(&name, &data).await?;
         report.published.push(PublishedObject { kind: data.kind().to_string(), name, keys: data.keys() });
     }
     let line = |object: &PublishedObject| {

@@ -33,14 +33,13 @@ struct Report {
 pub(crate) async fn run(context: &Context, join: Join) -> Result<Exit, Diagnostic> {
     join.public_port.refuse_unless(!join.no_start)?;
     let data_dir = context.data_dir(join.data_dir.clone(), "manager")?;
-    certus_server::refuse_existing_manager(&data_dir).map_err(|error| error.explain())?;
+    certus_server::refuse_existing_manager(&data_dir)?;
     let managers = context.global.manager.clone();
     if managers.is_empty() {
         let diagnostic = Diagnostic::new(error_code::USAGE, "the address of a manager is missing");
         return Err(diagnostic.hint("run `certus manager join --manager HOST:PORT --token-file FILE`"));
     }
-    let enrolled = NodeDir::open(&data_dir).and_then(|dir| dir.enrolled(Role::Manager));
-    let enrolled = enrolled.map_err(|error| error.explain())?;
+    let enrolled = NodeDir::open(&data_dir).and_then(|dir| dir.enrolled(Role::Manager))?;
     let id = join.id.clone().or_else(|| enrolled.first().cloned()).unwrap_or_else(home::host_id);
     let given = TokenSources {
         token: join.token.as_ref(),
@@ -79,9 +78,8 @@ pub(crate) async fn run(context: &Context, join: Join) -> Result<Exit, Diagnosti
     if let (None, Err(error)) = (&join.id, &joined)
         && let Some(admitted) = certus_wire::status::admitted_id(&error.explain())
     {
-        let forgotten = certus_client::files::NodeDir::open(&data_dir)
-            .and_then(|dir| dir.forget_request(Role::Manager, &id));
-        forgotten.map_err(|error| error.explain())?;
+        certus_client::files::NodeDir::open(&data_dir)
+            .and_then(|dir| dir.forget_request(Role::Manager, &id))?;
         options.id = admitted;
         let Some(again) = signals.unless_stopped(certus_server::join(&options)).await else {
             return Ok(Exit::Done);

@@ -44,7 +44,7 @@ async fn succession(data_dir: &Path, start: &ProxyArgs) -> Result<(Succession, S
     }
     let (store, sockets) = Store::from_environment();
     let succession = Succession::of(data_dir, sockets, start.take_over).await;
-    succession.map(|succession| (succession, store)).map_err(|error| error.explain())
+    succession.map(|succession| (succession, store)).map_err(Diagnostic::from)
 }
 
 /// Starts a node that has `config`, and waits until it is stopped or fails.
@@ -59,7 +59,7 @@ async fn run(
     // Handle signals only now, so that ctrl-c works as usual during the prompt for a token.
     let mut signals = Signals::listen_with(store)?;
     let Some(started) = signals.unless_stopped(starting).await else { return Ok(Exit::Done) };
-    let node = started.map_err(|error| error.explain())?;
+    let node = started?;
     signals.keep(&node.listening().await);
     let mut is_ready = false;
     let failure = loop {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{
     CertId, Certificate, Csr, KeyType, Lifetime, NodeId, PrivateKey, San, Signer, UnixTime, error_code,
 };
@@ -85,8 +85,8 @@ impl Certified {
             Diagnostic::new(error_code::BAD_MESSAGE, format!("the certificate chain is unusable: {why}"))
         };
         let [leaf, issuer, ..] = &chain[..] else { return Err(unusable("it lacks the intermediate CA")) };
-        let leaf = Certificate::from_der(leaf).map_err(|error| error.explain())?;
-        let issuer = Certificate::from_der(issuer).map_err(|error| error.explain())?;
+        let leaf = Certificate::from_der(leaf)?;
+        let issuer = Certificate::from_der(issuer)?;
         if leaf.public_key != *key.public_key() {
             return Err(unusable("it is for another key"));
         }
@@ -245,13 +245,13 @@ impl Dependent {
                 let key_type = self.order.key_type;
                 let key =
                     spawn_blocking(move || PrivateKey::generate(key_type)).await.map_err(|_| stopping())?;
-                self.next_key.insert(Arc::new(key.map_err(|error| error.explain())?)).clone()
+                self.next_key.insert(Arc::new(key?)).clone()
             }
         };
-        let request = self.order.request(Csr::make(&*key, "certus").map_err(|error| error.explain())?);
+        let request = self.order.request(Csr::make(&*key, "certus")?);
         let answer = self.all.0.api.node(async |mut node| node.certify(request).await).await;
         let certified = answer
-            .map_err(|error| error.explain())
+            .map_err(Diagnostic::from)
             .and_then(|answer| Certified::new(key, answer.chain))
             .and_then(|certified| self.require_known_root(certified));
         // The managers never certify a key again that was revoked with a certificate whose answer was lost.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use certus_client::api::Api;
 use certus_pki::backoff::Backoff;
 use certus_pki::defaults::{BACKDATE, CALL_TIMEOUT};
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Bundle, CertId, Crl, Epoch, Revocation, Sha256, UnixTime, error_code};
 use certus_runtime::clock::duration;
 use certus_tls::Credentials;
@@ -309,7 +309,7 @@ async fn give_back(api: &Api, lost: &[&Crl]) -> Result<(), Diagnostic> {
         let parts = parts([list]);
         let returned =
             api.cluster_within(UPLOAD_WITHIN, async |mut c| c.return_revocation_lists(parts).await);
-        match returned.await.map_err(|error| error.explain()) {
+        match returned.await.map_err(Diagnostic::from) {
             Ok(_) => tracing::info!(ca = %list.issuer, "sent the managers a CRL that the restore had lost"),
             Err(why) if is_passing(&why) => return Err(why),
             Err(why) => {
@@ -321,8 +321,8 @@ async fn give_back(api: &Api, lost: &[&Crl]) -> Result<(), Diagnostic> {
 }
 
 fn parse(list: &v1::RevocationList) -> Result<(Sha256, Crl), Diagnostic> {
-    let ca = certus_wire::hash("ca", &list.ca).map_err(|error| error.explain())?;
-    Ok((ca, Crl::from_der(&list.der).map_err(|error| error.explain())?))
+    let ca = certus_wire::hash("ca", &list.ca)?;
+    Ok((ca, Crl::from_der(&list.der)?))
 }
 
 async fn fetch(
@@ -334,5 +334,5 @@ async fn fetch(
     let request = v1::RevocationListsRequest { have, wait_secs };
     let answer =
         api.cluster_within(wait + duration(CALL_TIMEOUT), async |mut c| c.revocation_lists(request).await);
-    answer.await.map_err(|error| error.explain())
+    answer.await.map_err(Diagnostic::from)
 }

@@ -135,3 +135,5 @@ impl Explain for EnrolError {
         }
     }
 }
+
+certus_pki::into_diagnostic!(EnrolError);

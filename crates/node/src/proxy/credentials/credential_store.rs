@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{KeyPolicy, error_code};
 use certus_runtime::metrics::{Metrics, SourceStatus};
 use certus_runtime::ownership::Ownership;
@@ -226,8 +226,7 @@ impl CredentialStore {
         let Some(crl) = &wanted_spec.crl else { return Ok(base) };
         let start = |stop| async move {
             let last = self.history.of(&crl.path);
-            let source = FileSource::of_lists(crl.clone(), base.clone(), last, wanted_spec.used_by.clone());
-            let source = source.map_err(|error| error.explain())?;
+            let source = FileSource::of_lists(crl.clone(), base.clone(), last, wanted_spec.used_by.clone())?;
             let follow = Follow { base, lends_identity: true, stop };
             let following = follow.start(Source::from(source), OwnKeys::new(KeyPolicy::any())).await?;
             let credentials = following.credentials;
@@ -241,7 +240,7 @@ impl CredentialStore {
     async fn without_lists(&self, wanted_spec: &CredentialSpec) -> Result<Credentials, Diagnostic> {
         let CredentialSpec { spec, acme, keys, .. } = wanted_spec;
         if let (None, None, Some(sources)) = (&spec.cert, acme, &self.sources) {
-            sources.check_keys(*keys).map_err(|error| error.explain())?;
+            sources.check_keys(*keys)?;
         }
         if spec.is_empty() && acme.is_none() {
             return Ok(self.own.clone());
@@ -341,9 +340,9 @@ impl CredentialStore {
         stop: &CancellationToken,
     ) -> Result<Issued, Diagnostic> {
         let data_dir = self.issued.as_ref().map(|issued| issued.data_dir.as_path());
-        let source = source_of(&wanted_spec.spec, data_dir).map_err(|error| error.explain())?;
+        let source = source_of(&wanted_spec.spec, data_dir)?;
         let source = source.start(OwnKeys::new(wanted_spec.keys), self.own.clock().clone()).await;
-        let source = Arc::new(source.map_err(|error| error.explain())?);
+        let source = Arc::new(source?);
         let status = source.status();
         let reload = source.reload_trigger();
         let in_force = match wanted_spec.spec.cert {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use certus_pki::{Diagnostic, Explain, UnixTime, error_code};
+use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_sources::{CrlSpec, KnownCertificates, LastLists, MaterialSpec};
 use certus_tls::Credentials;
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ pub fn check_crl(
     now: UnixTime,
 ) -> Result<Vec<Diagnostic>, Diagnostic> {
     let certificates = files_of(material).and_then(|files| files.read(now)).ok();
-    crl.check(certificates.as_ref(), now).map_err(|error| error.explain())
+    crl.check(certificates.as_ref(), now).map_err(Diagnostic::from)
 }
 
 /// The last accepted lists of each file. They outlive the sources, which a reload may replace. Clones share

@@ -267,7 +267,7 @@ impl Dialer {
         admission: Admission,
     ) -> Result<(TransportStream, Admission), Diagnostic> {
         let (PeerId::Agent(expected), true) = (&self.spec.id, uses_e2e(&self.spec)) else {
-            admission.without_agent().map_err(|rejection| rejection.explain())?;
+            admission.without_agent()?;
             return Ok((tunnel, admission));
         };
         let Some(key) = &self.context.key else {
@@ -279,7 +279,7 @@ impl Dialer {
         let prologue = Prologue { transport: self.spec.transport.as_str(), exporter };
         let session = Box::pin(e2e::connect(tunnel, key, *expected, prologue)).await;
         let session = session.map_err(|error| self.count_refusal(error.explain()))?;
-        let admission = admission.for_agent(*expected).map_err(|rejection| rejection.explain())?;
+        let admission = admission.for_agent(*expected)?;
         Ok((TransportStream::Sealed(Box::new(session)), admission))
     }
 
@@ -299,11 +299,11 @@ impl Dialer {
         let mut tcp = match &self.spec.http_proxy {
             None => connect_to("the peer", address).await?,
             Some(url) => {
-                let proxy = http_proxy::Proxy::parse(url).map_err(|error| error.explain())?;
+                let proxy = http_proxy::Proxy::parse(url).map_err(Diagnostic::from)?;
                 let mut tcp = connect_to("the HTTP proxy", &proxy.address).await?;
                 let through =
                     http_proxy::connect_through(&mut tcp, address, proxy.credentials.as_ref()).await;
-                through.map_err(|error| error.explain())?;
+                through.map_err(Diagnostic::from)?;
                 tcp
             }
         };
@@ -315,7 +315,7 @@ impl Dialer {
         }
         let tcp = Peeked::whole(tcp).with_watch();
         if self.spec.plaintext {
-            let admission = self.client.admit_unknown().map_err(|rejection| rejection.explain())?;
+            let admission = self.client.admit_unknown().map_err(Diagnostic::from)?;
             return Ok((SocketStream::Plain(Box::new(tcp)), admission));
         }
         let began = Instant::now();

@@ -39,8 +39,7 @@ impl H2Connection {
     ) -> Result<H2Connection, Diagnostic> {
         let outer = H2Socket::new(outer, admission.clone());
         let cause = outer.cause.clone();
-        let connected = h2::connect(outer, h2::Limits::default()).await;
-        let (client, driver) = connected.map_err(|error| error.explain())?;
+        let (client, driver) = h2::connect(outer, h2::Limits::default()).await?;
         let cut = admission.cancelled();
         let kept = admission.clone();
         drivers.spawn(YieldFirst::new(Box::pin(async move {

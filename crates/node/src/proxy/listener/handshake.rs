@@ -146,7 +146,7 @@ impl Inbound {
                     return Ok(self.count_silent_client(addresses.from));
                 }
             }
-            let admission = self.server.admit_unknown().map_err(|rejection| rejection.explain())?;
+            let admission = self.server.admit_unknown()?;
             let outer = SocketStream::Plain(Box::new(Peeked::whole(tcp).with_watch()));
             return Ok(Some(AuthenticatedConnection::new(outer, admission, *addresses)));
         }
@@ -177,7 +177,7 @@ impl Inbound {
                 None => return Ok(self.count_silent_client(addresses.from)),
                 Some((Begins::Tls, peeked)) => peeked,
                 Some((Begins::Plaintext, peeked)) => {
-                    let admission = self.server.admit_plaintext().map_err(|rejection| rejection.explain())?;
+                    let admission = self.server.admit_plaintext()?;
                     return Ok(Some(self.without_tls(peeked, admission, None, *addresses)));
                 }
                 Some((Begins::Silent, peeked)) => {
@@ -308,7 +308,7 @@ impl Inbound {
         slot: &ConnectionSlot,
         shutdown: &ShutdownSignal,
     ) -> Result<LateClient, Diagnostic> {
-        let admission = self.server.admit_plaintext().map_err(|rejection| rejection.explain())?;
+        let admission = self.server.admit_plaintext()?;
         self.authorize_stream(false, &admission)?;
         slot.authenticated();
         let backend = match &self.spec.forward {

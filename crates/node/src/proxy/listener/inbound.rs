@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Allow, Lifetime, ServiceName, UnixTime, error_code};
 use certus_runtime::metrics::Side;
 use certus_runtime::net::listen::HandshakeLimit;
@@ -245,10 +245,10 @@ impl Inbound {
         self.check_revocation_data()?;
         if is_e2e {
             self.e2e_key()?;
-            return admission.recheck().map_err(|rejection| rejection.explain());
+            return admission.recheck().map_err(Diagnostic::from);
         }
         self.check_identity(admission)?;
-        admission.check_bare_stream().map_err(|rejection| rejection.explain())
+        admission.check_bare_stream().map_err(Diagnostic::from)
     }
 
     /// Checks that revocation data is current, if clients are verified by the cluster's trust.
@@ -304,12 +304,12 @@ impl Inbound {
         let prologue = Prologue { transport: self.spec.transport.as_str(), exporter };
         let proven: Mutex<Option<Admission>> = Mutex::default();
         let sealed = e2e::accept(tunnel, key, prologue, |agent| {
-            let own = admission.for_agent(*agent).map_err(|rejection| rejection.explain())?;
+            let own = admission.for_agent(*agent)?;
             *proven.lock() = Some(own);
             Ok(())
         });
         // Boxed, like everything that happens before the relay: an open connection reserves no memory for it.
-        let sealed = Box::pin(sealed).await.map_err(|error| error.explain())?;
+        let sealed = Box::pin(sealed).await?;
         let proven = proven.into_inner().unwrap_or_else(|| admission.clone());
         Ok((TransportStream::Sealed(Box::new(sealed)), proven))
     }
@@ -472,7 +472,7 @@ impl Inbound {
         let mut stream = connected.inspect_err(|_| self.health.iter().for_each(Health::suspect))?;
         if self.spec.proxy_protocol.send {
             let header = proxy_header::header(admission, addresses);
-            let header = header.encode().map_err(|error| error.explain())?;
+            let header = header.encode()?;
             stream.write_all(&header).await.map_err(|error| backend_error(&error))?;
         }
         self.context.metrics.time_proxy_setup(Side::Server, began);

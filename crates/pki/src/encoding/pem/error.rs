@@ -52,3 +52,5 @@ impl Explain for PemError {
         }
     }
 }
+
+crate::into_diagnostic!(PemError);

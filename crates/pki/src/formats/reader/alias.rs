@@ -26,10 +26,7 @@ impl Contents {
             return Err(diagnostic.hint("choose one of them with --alias NAME"));
         };
         let Some(key) = self.blocks.get(*index) else { return Ok(()) };
-        let hash = AnyPrivateKey::from_block(key, None)
-            .map_err(|error| error.explain())?
-            .public()
-            .map(|key| key.hash);
+        let hash = AnyPrivateKey::from_block(key, None)?.public().map(|key| key.hash);
         let certificates: Vec<&Block> = self.labelled(pem::CERTIFICATE).collect();
         let matches_key =
             |block: &&Block| Details::read(&block.der).is_ok_and(|details| Some(details.key.hash) == hash);

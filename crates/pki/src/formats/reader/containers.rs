@@ -82,7 +82,7 @@ pub(super) fn pkcs12(container: &[u8], passphrase: Option<&Passphrase>) -> Resul
             Err(Pkcs12Error::WrongPassphrase) => {
                 pkcs12::open(container, &empty).map_err(|_| Pkcs12Error::WrongPassphrase.explain())?
             }
-            opened => opened.map_err(|error| error.explain())?,
+            opened => opened?,
         },
     };
     let ids: Vec<Option<Vec<u8>>> = opened.certificates.iter().map(|(id, _)| id.clone()).collect();

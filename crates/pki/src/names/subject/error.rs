@@ -77,6 +77,8 @@ impl Explain for SubjectError {
     }
 }
 
+crate::into_diagnostic!(SubjectError);
+
 pub(super) fn malformed(error: der::Error) -> SubjectError {
     SubjectError::Malformed { why: error.to_string() }
 }

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use certus_ca::store::StoreError;
 use certus_ca::{BlockTarget, NodeRecord, NodeState};
-use certus_pki::{Diagnostic, Explain, Grant, Peer, Role, Sha256, SpiffeId, error_code};
+use certus_pki::{Diagnostic, Grant, Peer, Role, Sha256, SpiffeId, error_code};
 use certus_raft::storage::StateView;
 use certus_tls::PeerIdentity;
 use tracing::warn;
@@ -74,7 +74,7 @@ pub(super) fn decide(
                 }
                 caller_rights(view, context, identity, &peer.peer, record)
             });
-            let rights = read.map_err(|error| error.explain())??;
+            let rights = read??;
             let is_expired = peer.peer.expired && !caller.is_valid_now(context);
             Some(CallerRights { expired_at: is_expired.then_some(peer.peer.not_after), ..rights })
         }

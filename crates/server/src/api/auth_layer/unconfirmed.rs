@@ -47,7 +47,7 @@ impl Access {
 
     /// Checks the applied state. A revocation that was applied just now has not yet cut the connection.
     pub(super) fn check_applied(&self, context: &ManagerContext) -> Result<(), Diagnostic> {
-        let is_granted = context.state.read(|view| self.is_granted(view)).map_err(|error| error.explain())?;
+        let is_granted = context.state.read(|view| self.is_granted(view))?;
         if is_granted { Ok(()) } else { Err(self.withdrawn("this manager")) }
     }
 
@@ -56,7 +56,7 @@ impl Access {
         let is_refused = AtomicBool::new(false);
         match poll(context, self.check_own_log(context)?, &is_refused).await {
             Err(_) if is_refused.into_inner() => Err(self.withdrawn("another manager")),
-            polled => polled.map_err(|error| error.explain()),
+            polled => polled.map_err(Diagnostic::from),
         }
     }
 
@@ -119,7 +119,7 @@ impl Access {
 
     /// Returns the question for the other managers, if this one's whole log permits the call.
     fn check_own_log(&self, context: &ManagerContext) -> Result<v1::OperatorCheck, Diagnostic> {
-        let log = context.state.replay_log().map_err(|error| error.explain())?;
+        let log = context.state.replay_log()?;
         if !self.is_granted(&log.whole).map_err(|error| StateError::Store(error).explain())? {
             return Err(self.withdrawn("this manager"));
         }
@@ -169,7 +169,7 @@ pub(in crate::api) fn refuses(
         })
     };
     let access = parse().map_err(|error: certus_wire::Malformed| error.explain())?;
-    let log = context.state.replay_log().map_err(|error| error.explain())?;
+    let log = context.state.replay_log()?;
     let is_granted = access.is_granted(&log.whole).map_err(|error| StateError::Store(error).explain())?;
     verdict(check, is_granted, &log.last, &voters(context)).ok_or_else(|| StateError::Behind.explain())
 }

@@ -23,11 +23,11 @@ async fn receive(mut parts: Incoming<v1::RevocationListPart>) -> Result<Vec<Crl>
         if bytes > LISTS_BYTES_MAX {
             let message = format!("the CRLs are larger than {} MiB", LISTS_BYTES_MAX >> 20);
             let why = Diagnostic::new(error_code::BAD_MESSAGE, message);
-            return Err(refuse(&why.hint("let the CA leave out the certificates that have expired")));
+            return Err(refuse(why.hint("let the CA leave out the certificates that have expired")));
         }
         der.extend(part.der);
         if part.is_last {
-            lists.push(Crl::from_der(&std::mem::take(&mut der)).map_err(|error| refuse(&error))?);
+            lists.push(Crl::from_der(&std::mem::take(&mut der)).map_err(refuse)?);
         }
     }
     Ok(lists)
@@ -42,21 +42,21 @@ impl Cluster {
     ) -> Result<v1::AddRevocationListsReply, Status> {
         let (by, known) = (caller_of(&request)?, &self.context.revocation_lists);
         if supply == Supply::Returned
-            && (by.role == Role::Client || known.returnable().map_err(|error| refuse(&error))?.is_empty())
+            && (by.role == Role::Client || known.returnable().map_err(refuse)?.is_empty())
         {
             let message = "only workers send CRLs, and only those of imported CAs after a restore";
-            return Err(refuse(&Diagnostic::new(error_code::LIST_MISSING, message)));
+            return Err(refuse(Diagnostic::new(error_code::LIST_MISSING, message)));
         }
-        let _upload = known.begin_upload(&by).map_err(|why| refuse(&why))?;
+        let _upload = known.begin_upload(&by).map_err(refuse)?;
         let lists = receive(request.into_inner()).await?;
-        let accepted = known.check_adopted(lists, supply).map_err(|why| refuse(&why))?;
+        let accepted = known.check_adopted(lists, supply).map_err(refuse)?;
         if accepted.is_empty() {
             let why = Diagnostic::new(
                 error_code::LIST_MISSING,
                 "none of the CRLs is from a trusted imported CA whose key the cluster lacks",
             );
             return Err(refuse(
-                &why.hint("if the cluster has the CA's key, it signs the CRL itself: certus cert revoke NAME. The last CRL of a distrusted CA cannot be replaced"),
+                why.hint("if the cluster has the CA's key, it signs the CRL itself: certus cert revoke NAME. The last CRL of a distrusted CA cannot be replaced"),
             ));
         }
         let mut reply = v1::AddRevocationListsReply::default();
@@ -64,12 +64,7 @@ impl Cluster {
             let mut commands = Vec::new();
             for entry in list.long.entries() {
                 let cert = CertId { issuer: list.ca, serial: entry.serial };
-                match self
-                    .context
-                    .state
-                    .read(|view| certus_ca::adopted_cert(view, &cert))
-                    .map_err(|error| refuse(&error))?
-                {
+                match self.context.state.read(|view| certus_ca::adopted_cert(view, &cert))? {
                     None => reply.unknown += 1,
                     Some(record) if record.revoked.is_some() => {}
                     Some(_) => commands.push(Command::Revoke {
@@ -94,7 +89,7 @@ impl Cluster {
             known.store.store_list(list).map_err(|error| {
                 let why = certus_pki::Diagnostic::new(error_code::FILE, "this manager cannot store the CRL")
                     .fact("because", error);
-                refuse(&why.after(
+                refuse(why.after(
                     "the CRL's revocations were recorded",
                     "free or repair its disk, and repeat the command",
                 ))

@@ -23,7 +23,7 @@ impl Cluster {
             });
             Ok(v1::BlockList { blocks: blocks.collect::<Result<_, StoreError>>()?, next: cursor(page.next) })
         });
-        read.map_err(|error| refuse(&error))
+        read.map_err(refuse)
     }
 
     /// Returns the command that sets a block.
@@ -37,10 +37,10 @@ impl Cluster {
         if !is_address && !block.claims.is_empty() {
             let why = Diagnostic::new(error_code::USAGE, "--as is only for an address, NAME@DOMAIN");
             return Err(refuse(
-                &why.hint("block the person's id, without --as; `certus cluster operators` lists the ids"),
+                why.hint("block the person's id, without --as; `certus cluster operators` lists the ids"),
             ));
         }
-        let reason = certus_wire::reason(block.reason).map_err(|error| refuse(&error))?;
+        let reason = certus_wire::reason(block.reason)?;
         let (target, message) = (self.block_target(block.target.as_ref())?, block.message.clone());
         match &target {
             BlockTarget::Address(address) if !block.claims.is_empty() => {
@@ -55,7 +55,7 @@ impl Cluster {
             }
             BlockTarget::Address(address) if self.grant_of(&by, Grant::None)? == Grant::Admin => {
                 let question = self.context.state.scan(|view| question_about_claims(view, address));
-                question.map_err(|error| refuse(&error))?.map_or(Ok(()), |why| Err(refuse(&why)))?;
+                question?.map_or(Ok(()), |why| Err(refuse(&why)))?;
             }
             _ => {}
         }
@@ -78,8 +78,7 @@ impl Cluster {
         if let Some(node) = resolve_name::identity(&self.context.identity.cluster, name) {
             return Ok(BlockTarget::Id(node));
         }
-        let known = self.context.state.read(|view| resolve_name::ever_known(view, name));
-        let mut known = known.map_err(|error| refuse(&error))?;
+        let mut known = self.context.state.read(|view| resolve_name::ever_known(view, name))?;
         if known.len() == 1 {
             return Ok(BlockTarget::Id(known.remove(0)));
         }
@@ -101,7 +100,7 @@ fn claim_named(name: &str) -> Result<AddressClaims, Status> {
         AddressClaims::NAMED.into_iter().chain([("all", AddressClaims::ALL)]).find(|(own, _)| *own == name);
     found.map(|(_, claims)| claims).ok_or_else(|| {
         let why = Diagnostic::new(error_code::USAGE, "blocks do not read addresses from this claim");
-        refuse(&why.compared(AddressClaims::ALL.names().join(", "), shorten(name, 80)))
+        refuse(why.compared(AddressClaims::ALL.names().join(", "), shorten(name, 80)))
     })
 }
 

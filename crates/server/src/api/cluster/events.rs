@@ -41,7 +41,7 @@ impl Cluster {
         let context = &self.context;
         let kind = request.kind.as_ref().ok_or_else(unknown_kind)?;
         if !matches!(kind, Kind::RemoveManager(_)) {
-            context.state.require_migrated().map_err(|why| refuse(&why))?;
+            context.state.require_migrated().map_err(refuse)?;
         }
         if matches!(kind, Kind::RemoveManager(_) | Kind::RotateRoot(_) | Kind::SetGrant(_)) {
             self.require_admin(by.node)?;
@@ -49,13 +49,13 @@ impl Cluster {
         let commands = match kind {
             Kind::RemoveManager(remove) => {
                 let node = self.manager_to_remove(remove)?;
-                context.removal.require_possible(&node).await.map_err(|error| refuse(&error))?;
+                context.removal.require_possible(&node).await?;
                 let preview = self.preview_manager_removal(&node, remove.compromised, by).await;
-                return preview.map_err(|error| refuse(&error));
+                return preview.map_err(refuse);
             }
             Kind::RotateRoot(rotate) => {
                 let effects = context.root_rotation.preview(rotate, by.node).await;
-                let effects = effects.map_err(|error| refuse(&error))?;
+                let effects = effects.map_err(refuse)?;
                 return Ok(v1::PreviewReply { effects, connections: None });
             }
             Kind::Revoke(revoke) => self.revocations(revoke, by.node).await?,
@@ -67,10 +67,9 @@ impl Cluster {
             Kind::Event(event) => self.commands_of(event, by.node).await?,
         };
         let commands = [self.use_safe_defaults(&commands, true).await?, commands].concat();
-        let effects = context.state.preview(&commands).await.map_err(|error| refuse(&error))?;
+        let effects = context.state.preview(&commands).await?;
         let wire = self.effects_to_wire(&effects);
-        let connections =
-            reports::ended_by(context, &effects.revoked, &wire).await.map_err(|error| refuse(&error))?;
+        let connections = reports::ended_by(context, &effects.revoked, &wire).await?;
         Ok(v1::PreviewReply { effects: wire, connections })
     }
 
@@ -80,9 +79,9 @@ impl Cluster {
             Some(caller) => Ok((caller.grant, certus_ca::journal::is_unconfirmed(view, &caller)?)),
             None => Ok((Grant::None, false)),
         });
-        match read.map_err(|error| refuse(&error))? {
+        match read? {
             (_, true) if needed == Grant::Admin => {
-                Err(refuse(&certus_ca::Refusal::from(certus_ca::RuleRefusal::Unconfirmed {
+                Err(refuse(certus_ca::Refusal::from(certus_ca::RuleRefusal::Unconfirmed {
                     admin: by.clone(),
                 })))
             }
@@ -94,7 +93,7 @@ impl Cluster {
         match self.grant_of(by, Grant::Admin)? {
             Grant::Admin => Ok(()),
             has => Err(refuse(
-                &Diagnostic::new(error_code::PERMISSION_DENIED, format!("{by} may not do this"))
+                Diagnostic::new(error_code::PERMISSION_DENIED, format!("{by} may not do this"))
                     .compared("permission level admin", format!("permission level {has}"))
                     .hint(format!("ask an admin for it: certus cluster operators grant {} admin. If no admin is left: certus cluster operators create, on a manager's machine", by.id)),
             )),
@@ -175,7 +174,7 @@ impl Cluster {
             let report = |node| LifeCycleCommand::ReportOperator { node, by: by.clone() };
             let (target, reason) = (BlockTarget::address(address), Reason::KeyCompromise);
             let block = LifeCycleCommand::Block { target, reason, message: String::new(), by: by.clone() };
-            let reports = clients.map_err(|error| refuse(&error))?.into_iter().map(report);
+            let reports = clients?.into_iter().map(report);
             return Ok([block].into_iter().chain(reports).map(Command::from).collect());
         }
         let command = self.command_of(request, by.clone())?;
@@ -185,7 +184,7 @@ impl Cluster {
         else {
             return Ok(commands);
         };
-        let mut seen = restored::everywhere(&self.context).await.map_err(|error| refuse(&error))?.certs;
+        let mut seen = restored::everywhere(&self.context).await.map_err(refuse)?.certs;
         seen.retain(|cert| cert.node == node.to_string());
         Ok(self.with_unrecorded(commands, seen, reason, by).await)
     }
@@ -227,7 +226,7 @@ impl Cluster {
             Kind::ConfirmKept(kept) => {
                 let kept = certus_wire::kept_from_wire(kept).map_err(malformed)?;
                 let (revocations, distrusted) = (kept.revocations, kept.distrusted);
-                let salt = new_salt().map_err(|error| refuse(&error))?;
+                let salt = new_salt().map_err(refuse)?;
                 LifeCycleCommand::ConfirmKeptWithSalt { revocations, distrusted, salt, by }
             }
             Kind::Confirm(v1::ConfirmAccounts { rules: true, unchanged_since, .. }) => {
@@ -280,7 +279,7 @@ impl Cluster {
             let all = certus_ca::all_issuers(view, state.now())?.into_iter();
             Ok(BTreeMap::from_iter(all.map(|one| (one.key_hash, one.state.is_trusted())).chain(lost)))
         });
-        let found = known.map_err(|error| refuse(&error))?.into_iter().filter(|(key, _)| {
+        let found = known?.into_iter().filter(|(key, _)| {
             key.short() == id || (id.len() >= Sha256::PREFIX_DIGITS && key.to_string().starts_with(&id))
         });
         let why = match Vec::from_iter(found)[..] {
@@ -300,7 +299,7 @@ impl Cluster {
 
     /// Returns the operator and the grant that a request names.
     pub(super) fn grant_change(&self, request: &v1::SetGrantRequest) -> Result<(SpiffeId, Grant), Status> {
-        let grant = parsed("grant", &request.grant).map_err(|error| refuse(&error))?;
+        let grant = parsed("grant", &request.grant)?;
         Ok((self.find_operator(&request.name)?, grant))
     }
 
@@ -323,12 +322,12 @@ fn read_selection(selection: &v1::Selection) -> Result<Selection, Status> {
         selection::Kind::Services(true) => Ok(Selection::Services),
         selection::Kind::Services(false) => return Err(unknown_kind()),
     };
-    read.map_err(|error| refuse(&error))
+    read.map_err(refuse)
 }
 
 pub(super) fn unknown_kind() -> Status {
     refuse(
-        &Diagnostic::new(error_code::BAD_MESSAGE, "the request names nothing that this manager knows")
+        Diagnostic::new(error_code::BAD_MESSAGE, "the request names nothing that this manager knows")
             .hint("upgrade the managers"),
     )
 }

@@ -18,14 +18,14 @@ impl Cluster {
     ) -> Result<v1::RevokeReply, Status> {
         if operator.role != Role::Client {
             let why = Diagnostic::new(error_code::USAGE, format!("{operator} is not an operator"));
-            return Err(refuse(&why.hint("certus cert revoke SERIAL")));
+            return Err(refuse(why.hint("certus cert revoke SERIAL")));
         }
         let state = &self.context.state;
         let read = state.read(|view| {
             let newest = certus_ca::node(view, &operator)?.map(|node| certus_ca::cert(view, &node.newest));
             Ok((newest.transpose()?.flatten(), certus_ca::live_certs(view, &operator, state.now())?))
         });
-        let (newest, live) = read.map_err(|error| refuse(&error))?;
+        let (newest, live) = read?;
         // A copy of her former key has renewed since.
         if let Some(newest) = newest.filter(|newest| newest.cert != own) {
             let why = RenewalDenied::OutdatedCert { newest_at: newest.issued_at };

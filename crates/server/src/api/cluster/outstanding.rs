@@ -25,14 +25,14 @@ impl Cluster {
         connected: &Connected,
         circumstances: Circumstances,
     ) -> Result<(v1::Outstanding, v1::Checklist), Status> {
-        let usage = match self.context.view.is_rotating().map_err(|error| refuse(&error))? {
-            true => self.context.view.usage_of(connected).map_err(|error| refuse(&error))?,
+        let usage = match self.context.view.is_rotating()? {
+            true => self.context.view.usage_of(connected)?,
             false => Usage::default(),
         };
         let gate = &self.context.issuance.gate;
         let catalogue = self.context.revocation_lists.last_catalogue();
         let lists_awaited = gate.awaited(connected, catalogue.as_ref().map_or(&[], |all| &all.cas)).await;
-        let programs_away = gate.programs_away(connected).map_err(|error| refuse(&error))?;
+        let programs_away = gate.programs_away(connected)?;
         let adopted_lists_due = self.context.revocation_lists.adopted_due().unwrap_or_default();
         let waiting: Vec<&v1::Waiting> = waiting.iter().filter(|one| one.approved_by.is_empty()).collect();
         let state = &self.context.state;
@@ -47,9 +47,8 @@ impl Cluster {
             let steps = certus_ca::checklist(view, &found, circumstances, now)?;
             Ok((certs, found, steps, certus_ca::all_issuers(view, now)?))
         });
-        let ([first_due_by_hand, last_expired_services], found, steps, issuers) =
-            read.map_err(|error| refuse(&error))?;
-        let bare = state.scan(|view| certus_ca::bare_id_certs(view, now)).map_err(|error| refuse(&error))?;
+        let ([first_due_by_hand, last_expired_services], found, steps, issuers) = read?;
+        let bare = state.scan(|view| certus_ca::bare_id_certs(view, now))?;
         let bare_ids: BTreeSet<_> = bare.iter().map(|(node, _)| &node.id).collect();
         let outstanding = v1::Outstanding {
             bare_ids: Some(names(&Vec::from_iter(bare_ids), ToString::to_string)),
@@ -84,8 +83,8 @@ impl Cluster {
         let is_refused =
             state.read(|view| Ok(certus_ca::decide(view, state.now(), &command)?.reply.is_err()));
         let step = checklist.steps.iter().find(|step| step.name == name);
-        if step.is_none() || is_refused.map_err(|error| refuse(&error))? {
-            return Err(refuse(&cannot_end(&name, step, skip, &checklist)));
+        if step.is_none() || is_refused? {
+            return Err(refuse(cannot_end(&name, step, skip, &checklist)));
         }
         self.propose(&command).await?;
         checklist.steps.retain(|step| step.name != name);

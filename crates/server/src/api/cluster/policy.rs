@@ -24,7 +24,7 @@ impl Cluster {
                 .then(|| request.forget_after_secs.map(Lifetime::from_secs)),
         };
         let state = &self.context.state;
-        let current = || state.read(|view| certus_ca::policy(view)).map_err(|error| refuse(&error));
+        let current = || state.read(|view| certus_ca::policy(view)).map_err(refuse);
         let unchanged = Command::SetPolicy { policy: current()?, by: by.clone() };
         let is_same = self.resolved(&amendment, &by)? == unchanged;
         if url.is_none() || !is_same {
@@ -36,7 +36,7 @@ impl Cluster {
             // The operator's next command may renew all nodes.
             self.context.issuers.wait_until_current().await;
         }
-        let url = state.public_url().map_err(|error| refuse(&error))?;
+        let url = state.public_url()?;
         Ok(policy_to_wire(current()?, url.as_ref()))
     }
 }

@@ -21,9 +21,8 @@ impl Cluster {
     ) -> Result<v1::RemoveManagerReply, Status> {
         let context = &self.context;
         let node = self.manager_to_remove(request)?;
-        let leaves = context.managers.leaves_of(&node).map_err(|error| refuse(&error))?;
-        let could_open_root =
-            self.could_open_root(&node, request.compromised).await.map_err(|error| refuse(&error))?;
+        let leaves = context.managers.leaves_of(&node)?;
+        let could_open_root = self.could_open_root(&node, request.compromised).await?;
         // Ignore a refusal of the preview: the removal itself reports it.
         let (mut effects, ending) =
             self.effects_of_removal(&node, request.compromised, by).await.unwrap_or_default();
@@ -38,9 +37,9 @@ impl Cluster {
                 .await
                 .map(|removed| (removed, CompromiseCleanup::default())),
         };
-        let (mut removed, cleanup) = removed.map_err(|error| refuse(&error))?;
-        if let Some(command) = unknown.map_err(|error| refuse(&incomplete(&node, &error)))? {
-            context.state.propose(&command).await.map_err(|error| refuse(&incomplete(&node, &error)))?;
+        let (mut removed, cleanup) = removed?;
+        if let Some(command) = unknown.map_err(|error| refuse(incomplete(&node, &error)))? {
+            context.state.propose(&command).await.map_err(|error| refuse(incomplete(&node, &error)))?;
             removed.revision = removed.revision.max(*context.state.replica.revision().borrow());
         }
         if node == context.identity {
@@ -51,7 +50,7 @@ impl Cluster {
         context.presence.committed(epoch);
         context.metrics.revoked(removed.certs as usize);
         effects.extend(reports::kept_of(context, &ending).await);
-        let left = context.managers.present().map_err(|error| refuse(&error))?;
+        let left = context.managers.present()?;
         Ok(v1::RemoveManagerReply {
             epoch: Some(epoch_to_wire(epoch)),
             node: node.to_string(),
@@ -72,10 +71,10 @@ impl Cluster {
             return self.find_manager(&request.name);
         }
         let id = request.name.rsplit('/').next().unwrap_or(&request.name);
-        let id = certus_wire::parsed("id", id).map_err(|error| refuse(&error))?;
+        let id = certus_wire::parsed("id", id)?;
         let node = SpiffeId { id, ..self.context.identity.clone() };
         let record = self.context.state.read(|view| certus_ca::node(view, &node));
-        let (message, hint) = if record.map_err(|error| refuse(&error))?.is_some() {
+        let (message, hint) = if record?.is_some() {
             let hint = "without --unrecorded, the command removes that manager. If a lost one had the same id, report it \
                         under an unused id, such as `lost`";
             (format!("a manager {} is in the database", node.id), hint)
@@ -87,7 +86,7 @@ impl Cluster {
         } else {
             return Ok(node);
         };
-        Err(refuse(&Diagnostic::new(error_code::USAGE, message).hint(hint)))
+        Err(refuse(Diagnostic::new(error_code::USAGE, message).hint(hint)))
     }
 
     /// Returns true if the root is online, or if `node` does not confirm that it has deleted its data key. A compromised

@@ -26,7 +26,7 @@ impl Cluster {
         request: &v1::RevokeRequest,
         by: SpiffeId,
     ) -> Result<v1::RevokeReply, Status> {
-        let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
+        let reason = certus_wire::reason(request.reason)?;
         let commands = self.revocations(request, &by).await?;
         self.use_safe_defaults(&commands, false).await?;
         let whole_node = commands.first().and_then(node_of).cloned();
@@ -99,16 +99,14 @@ impl Cluster {
         request: &v1::RevokeRequest,
         by: &SpiffeId,
     ) -> Result<Vec<Command>, Status> {
-        let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
+        let reason = certus_wire::reason(request.reason)?;
         let (state, name) = (&self.context.state, &request.name);
         let revoke = |target| Command::Revoke { target, reason, by: by.clone() };
-        let same = state
-            .scan(|view| resolve_name::same_name(view, name, state.now()))
-            .map_err(|error| refuse(&error))?;
+        let same = state.scan(|view| resolve_name::same_name(view, name, state.now()))?;
         // The revocation of a stolen key also ends the other certificates with that key.
         let ends_key = reason == Reason::KeyCompromise;
         // It ends those of the same ACME account too.
-        let ends_account = ends_key && state.uses(Feature::SafeDefaults).map_err(|error| refuse(&error))?;
+        let ends_account = ends_key && state.uses(Feature::SafeDefaults)?;
         let (mut keys, mut accounts) = (BTreeSet::new(), BTreeSet::new());
         let services = same.services.iter().filter(|cert| keys.insert(cert.key_hash) || !ends_key);
         let services = services.filter(|cert| match cert.holder {
@@ -161,14 +159,14 @@ impl Cluster {
                     || (cert.node.ends_with(&format!("/{name}")) && is_unknown(&cert.node))
             }
         };
-        let mut seen = restored::everywhere(&self.context).await.map_err(|error| refuse(&error))?.certs;
+        let mut seen = restored::everywhere(&self.context).await.map_err(refuse)?.certs;
         seen.retain(is_meant);
         let Some(first) = seen.first().filter(|first| seen.iter().all(|cert| cert.node == first.node)) else {
             return Ok(vec![on_record?]);
         };
         // It may be the later key of an operator on record.
         let holder = first.node.parse().ok().map(|node| state.read(|view| certus_ca::node(view, &node)));
-        if let Some(holder) = holder.transpose().map_err(|error| refuse(&error))?.flatten() {
+        if let Some(holder) = holder.transpose()?.flatten() {
             self.refuse_stronger(&holder, by)?;
         }
         let is_serial = name.parse::<Serial>().is_ok() && !first.node.ends_with(&format!("/{name}"));
@@ -216,12 +214,10 @@ impl Cluster {
     /// Returns the commands that carry out `typed` in full. Refuses the revocation of a manager, or of a stronger operator.
     pub(super) fn planned(&self, typed: Command) -> Result<Vec<Command>, Status> {
         let state = &self.context.state;
-        let commands =
-            state.scan(|view| certus_ca::plan_withdrawal(view, typed)).map_err(|error| refuse(&error))?;
+        let commands = state.scan(|view| certus_ca::plan_withdrawal(view, typed))?;
         for command in &commands {
             if let Command::Revoke { target: Target::Node(node), by, .. } = command
-                && let Some(record) =
-                    state.read(|view| certus_ca::node(view, node)).map_err(|error| refuse(&error))?
+                && let Some(record) = state.read(|view| certus_ca::node(view, node))?
             {
                 self.refuse_manager(node)?;
                 self.refuse_stronger(&record, by)?;
@@ -232,7 +228,7 @@ impl Cluster {
 
     /// Returns the main command that revokes what `request` names.
     fn revocation(&self, request: &v1::RevokeRequest, by: &SpiffeId) -> Result<Command, Status> {
-        let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
+        let reason = certus_wire::reason(request.reason)?;
         let target = match (self.find(&request.name), self.unrecorded(&request.name)) {
             (Ok(Named::Node(node)), _) => Target::Node(node.identity),
             (Ok(Named::Cert(cert)), _) => Target::Cert(cert.cert),
@@ -255,7 +251,7 @@ impl Cluster {
                 certus_ca::find_adopted_certs(view, &first.serial.to_string(), certus_ca::limits::PAGE_MAX)?;
             Ok((certus_ca::adopted_ca(view)?, certus_ca::adopted_issuers(view)?, found))
         });
-        let (adopted, issuers, found) = read.map_err(|error| refuse(&error))?;
+        let (adopted, issuers, found) = read?;
         let root = adopted.and_then(|adopted| Certificate::from_der(&adopted.root_der).ok());
         let issuers: Vec<Certificate> =
             issuers.iter().filter_map(|one| Certificate::from_der(&one.der).ok()).collect();
@@ -278,7 +274,7 @@ impl Cluster {
                 error_code::UNKNOWN_CERTIFICATE,
                 "this is the imported root, which no CRL can revoke",
             );
-            return Err(refuse(&why.hint("to distrust it: certus cluster root distrust-adopted")));
+            return Err(refuse(why.hint("to distrust it: certus cluster root distrust-adopted")));
         }
         if root.as_ref().is_some_and(|root| known_signer.is_some() || is_below(root)) {
             let message = "the imported CA has signed this certificate, but the cluster has no record of it";
@@ -286,7 +282,7 @@ impl Cluster {
                 "refuse it with `not: key:{}` in `allow`, or run certus cluster root distrust-adopted",
                 first.key_hash()
             );
-            return Err(refuse(&Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, message).hint(hint)));
+            return Err(refuse(Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, message).hint(hint)));
         }
         Ok(None)
     }
@@ -299,19 +295,19 @@ impl Cluster {
         }
         let message = format!("{} has a higher permission level than {by}", node.identity);
         let compared = (format!("permission level {}", node.grant), format!("permission level {has}"));
-        Err(refuse(&Diagnostic::new(error_code::PERMISSION_DENIED, message).compared(compared.0, compared.1)))
+        Err(refuse(Diagnostic::new(error_code::PERMISSION_DENIED, message).compared(compared.0, compared.1)))
     }
 
     /// Refuses to revoke a manager: it has to leave the Raft membership first.
     fn refuse_manager(&self, node: &SpiffeId) -> Result<(), Status> {
         let manager = self.context.state.read(|view| certus_ca::manager(view, node));
-        if manager.map_err(|error| refuse(&error))?.is_none() {
+        if manager?.is_none() {
             return Ok(());
         }
         let id = &node.id;
         let message = format!("{id} is a manager of the cluster: remove it instead of revoking it");
         Err(refuse(
-            &Diagnostic::new(error_code::PERMISSION_DENIED, message)
+            Diagnostic::new(error_code::PERMISSION_DENIED, message)
                 .compared("a node that is not a manager", node)
                 .fact("what it signed", "is renewed at the other managers when it is removed")
                 .hint(format!("certus manager remove {id} (with --compromised if its keys may have leaked)")),

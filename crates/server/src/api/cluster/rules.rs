@@ -6,9 +6,7 @@ use certus_ca::{
     AdmissionRule, Candidate, Command, Condition, CreateToken, LifeCycleCommand, Login, NoRule, Reach,
     RuleIssuer, TokenSubject, Wish,
 };
-use certus_pki::{
-    ClusterName, Diagnostic, Explain, Lifetime, Role, SpiffeId, UnixTime, defaults, error_code,
-};
+use certus_pki::{ClusterName, Diagnostic, Lifetime, Role, SpiffeId, UnixTime, defaults, error_code};
 use certus_sources::oidc::Redirect;
 use certus_wire::status::explanation_to_wire;
 use certus_wire::{Malformed, parsed, v1};
@@ -28,11 +26,11 @@ impl Cluster {
         by: SpiffeId,
     ) -> Result<v1::AdmissionRule, Status> {
         let context = &self.context;
-        let (rule, _) = checked(&request, &context.identity.cluster).map_err(|why| refuse(&why))?;
+        let (rule, _) = checked(&request, &context.identity.cluster).map_err(refuse)?;
         if rule.is_for_pods() && context.admission.pods.get().is_none() {
             let why =
                 Diagnostic::new(error_code::CONFIGURATION, "this manager has no keys for the tokens of pods");
-            return Err(refuse(&why.hint("run the managers with `certus kubernetes manager`, or start each with --service-account-keys")));
+            return Err(refuse(why.hint("run the managers with `certus kubernetes manager`, or start each with --service-account-keys")));
         }
         // A typing error would otherwise show only at the first join.
         if !rule.is_for_pods()
@@ -41,7 +39,7 @@ impl Cluster {
         {
             let message = format!("the identity provider's keys cannot be read: {}", why.message);
             let why = Diagnostic { code: error_code::CONFIGURATION, message, ..why };
-            return Err(refuse(&why.hint("--issuer must be exactly the claim `iss`. --issuer-roots names the roots of a private server, and --keys a fixed JWK set")));
+            return Err(refuse(why.hint("--issuer must be exactly the claim `iss`. --issuer-roots names the roots of a private server, and --keys a fixed JWK set")));
         }
         let name = rule.name.clone();
         let command =
@@ -63,13 +61,13 @@ impl Cluster {
         create: CreateToken,
         v1::TokenSubject { issuer, subject: sub }: v1::TokenSubject,
     ) -> Result<Command, Status> {
-        let rules = self.context.admission.candidates().map_err(|error| refuse(&error))?;
+        let rules = self.context.admission.candidates()?;
         if !rules.iter().any(|one| one.rule.issuer.as_str() == issuer && one.rule.role == create.role) {
             let why = Diagnostic::new(
                 error_code::UNKNOWN_RULE,
                 format!("no join rule for this identity provider has the role {}", create.role),
             );
-            return Err(refuse(&why.hint(
+            return Err(refuse(why.hint(
                 "compare --issuer and --role with `certus admit list`; the issuer of pods is `kubernetes`",
             )));
         }
@@ -92,7 +90,7 @@ impl Cluster {
             let user_names = (certus_ca::name_sources(view)?, certus_ca::required_claims(view)?);
             Ok((certus_ca::cluster(view)?, certus_ca::admission_rules(view)?, admitted, user_names))
         });
-        let (cluster, records, admitted, (sources, required)) = read.map_err(|error| refuse(&error))?;
+        let (cluster, records, admitted, (sources, required)) = read?;
         let listed = context.admission.candidates_of(records.clone()).into_iter().map(|candidate| {
             let rule = candidate.rule;
             let record = records.iter().find(|record| Some(record.version) == candidate.version);
@@ -128,7 +126,7 @@ impl Cluster {
     /// Tries to read the keys of each issuer, and returns the failures.
     pub(super) async fn issuer_faults(&self) -> Result<Vec<v1::Explanation>, Status> {
         let admission = &self.context.admission;
-        let candidates = admission.candidates().map_err(|error| refuse(&error))?;
+        let candidates = admission.candidates()?;
         let mut by_issuer: BTreeMap<_, Vec<&AdmissionRule>> = BTreeMap::new();
         for Candidate { rule, .. } in
             candidates.iter().filter(|one| !one.rule.is_for_pods() && one.rule.keys.is_none())
@@ -150,15 +148,14 @@ impl Cluster {
     pub(super) async fn test_token(&self, request: v1::TestRulesRequest) -> Result<v1::RuleTest, Status> {
         let context = &self.context;
         let token = zeroize::Zeroizing::new(request.token);
-        let rule = optional_id("rule", &request.rule).map_err(|error| refuse(&error))?;
+        let rule = optional_id("rule", &request.rule)?;
         let roles = match request.role.as_str() {
             "" => vec![Role::Worker, Role::Client],
-            role => vec![parsed("role", role).map_err(|error| refuse(&error))?],
+            role => vec![parsed("role", role)?],
         };
         let wish = |role| Wish { rule: rule.as_ref(), ..Wish::of(role) };
-        let candidates = context.admission.candidates().map_err(|error| refuse(&error))?;
-        let judgement =
-            context.admission.judge(Proof::of(&token), &candidates).await.map_err(|why| refuse(&why))?;
+        let candidates = context.admission.candidates()?;
+        let judgement = context.admission.judge(Proof::of(&token), &candidates).await.map_err(refuse)?;
         let mut test =
             v1::RuleTest { rules: self.verdicts(&judgement.verdicts).await, ..v1::RuleTest::default() };
         for wish in roles.into_iter().map(wish) {
@@ -232,8 +229,8 @@ impl Cluster {
             .context
             .state
             .read(|view| Ok(certus_ca::admission(view, node)?.zip(certus_ca::cluster(view)?)));
-        let Some((admission, cluster)) = read.map_err(|error| refuse(&error))? else { return Ok(None) };
-        let candidates = self.context.admission.candidates().map_err(|error| refuse(&error))?;
+        let Some((admission, cluster)) = read? else { return Ok(None) };
+        let candidates = self.context.admission.candidates()?;
         let account = admission.subject.sub.split(':').skip(2);
         let own = candidates.iter().find(|one| match &admission.rule {
             Some(name) => one.version.is_some() && one.rule.name == *name,
@@ -264,8 +261,7 @@ fn checked(
     request: &v1::SetRuleRequest,
     cluster: &ClusterName,
 ) -> Result<(AdmissionRule, Reach), Diagnostic> {
-    let rule =
-        from_wire(request.rule.clone().unwrap_or_default(), cluster).map_err(|error| error.explain())?;
+    let rule = from_wire(request.rule.clone().unwrap_or_default(), cluster)?;
     certus_ca::check_rule(&rule)?;
     for uri in rule.login.iter().flat_map(|login| &login.redirects) {
         let invalid = |form| {

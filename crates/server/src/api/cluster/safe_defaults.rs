@@ -11,10 +11,7 @@ use crate::state::features::{commands_to_use, require_support, try_features};
 impl Cluster {
     /// Returns the command for `amendment`. Without the feature, the command has the whole record.
     pub(super) async fn amending(&self, amendment: Amendment, by: &SpiffeId) -> Result<Command, Status> {
-        match try_features(&self.context.managers, Feature::SafeDefaults)
-            .await
-            .map_err(|error| refuse(&error))?
-        {
+        match try_features(&self.context.managers, Feature::SafeDefaults).await? {
             true => Ok(Command::Amend { amendment, by: by.clone() }),
             false => self.resolved(&amendment, by),
         }
@@ -22,7 +19,7 @@ impl Cluster {
 
     /// Returns the command that `amendment` stands for now.
     pub(super) fn resolved(&self, amendment: &Amendment, by: &SpiffeId) -> Result<Command, Status> {
-        self.context.state.read(|view| amendment.resolve(view, by)).map_err(|error| refuse(&error))
+        self.context.state.read(|view| amendment.resolve(view, by)).map_err(refuse)
     }
 
     /// Enables the feature if it changes the effects of `commands`; otherwise an upgrade can still be undone. Without it,
@@ -33,8 +30,7 @@ impl Cluster {
         is_dry_run: bool,
     ) -> Result<Vec<Command>, Status> {
         let (managers, state) = (&self.context.managers, &self.context.state);
-        let adoption = state.read(|view| commands_to_use(view, Feature::SafeDefaults, &managers.own));
-        let adoption = adoption.map_err(|error| refuse(&error))?;
+        let adoption = state.read(|view| commands_to_use(view, Feature::SafeDefaults, &managers.own))?;
         if adoption.is_empty() {
             return Ok(adoption);
         }
@@ -48,7 +44,7 @@ impl Cluster {
             let is_supported = require_support(managers, Feature::SafeDefaults).await.is_ok();
             return Ok(if is_supported { adoption } else { Vec::new() });
         }
-        try_features(managers, Feature::SafeDefaults).await.map_err(|error| refuse(&error))?;
+        try_features(managers, Feature::SafeDefaults).await?;
         Ok(Vec::new())
     }
 }

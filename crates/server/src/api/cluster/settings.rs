@@ -23,11 +23,10 @@ const ALL_PROFILES: &str = "all";
 impl Cluster {
     /// Returns the settings that apply to new certificates.
     pub(super) fn settings(&self, cluster: &ClusterState) -> Result<v1::Settings, Status> {
-        let read = self
+        let (form, is_mixed) = self
             .context
             .state
-            .read(|view| Ok((certus_ca::node_subject(view)?, certus_ca::has_mixed_subjects(view)?)));
-        let (form, is_mixed) = read.map_err(|error| refuse(&error))?;
+            .read(|view| Ok((certus_ca::node_subject(view)?, certus_ca::has_mixed_subjects(view)?)))?;
         Ok(v1::Settings {
             leaf_lifetime_secs: cluster.settings.leaf_lifetime.secs(),
             issuer_lifetime_secs: cluster.settings.issuer_lifetime.secs(),
@@ -50,23 +49,19 @@ impl Cluster {
         request: &v1::SetSettingsRequest,
         by: SpiffeId,
     ) -> Result<v1::Settings, Status> {
-        let key_type = request.key_type.as_deref().map(|name| parsed("key_type", name)).transpose();
-        let key_type = key_type.map_err(|error| refuse(&error))?;
+        let key_type = request.key_type.as_deref().map(|name| parsed("key_type", name)).transpose()?;
         let (before, issuers) = self.signing_issuers()?;
         let leaf_lifetime = request.leaf_lifetime_secs.map(Lifetime::from_secs);
         let issuer_lifetime = request.issuer_lifetime_secs.map(Lifetime::from_secs);
         let operator_lifetime = request.operator_lifetime_secs.map(unless_zero);
         if leaf_lifetime.max(operator_lifetime.flatten()) > Some(before.signed_lifetime()) {
-            crate::state::company::require_room_for_issuer(&self.context.state)
-                .map_err(|error| refuse(&error))?;
+            crate::state::company::require_room_for_issuer(&self.context.state)?;
         }
         let is_new_type = key_type.is_some_and(|key_type| key_type != self.key_type(&before));
         let set = Amendment::Settings { leaf_lifetime, issuer_lifetime, operator_lifetime, key_type };
         if request.role_in_subject == Some(false) {
             // Without it, the log cannot record that new nodes get a bare id too.
-            use_features(&self.context.managers, Feature::SafeDefaults)
-                .await
-                .map_err(|error| refuse(&error))?;
+            use_features(&self.context.managers, Feature::SafeDefaults).await?;
         }
         let only_subject =
             v1::SetSettingsRequest { role_in_subject: request.role_in_subject, ..Default::default() };
@@ -91,18 +86,18 @@ impl Cluster {
         request: &v1::SetTermsRequest,
         by: SpiffeId,
     ) -> Result<v1::Token, Status> {
-        let id = certus_wire::token_id(&request.id).map_err(|error| refuse(&error))?;
+        let id = certus_wire::token_id(&request.id)?;
         let added = read_names(&request.add_sans)?;
         let removed = read_names(&request.remove_sans)?;
         let (before, issuers) = self.signing_issuers()?;
         let state = &self.context.state;
         let unknown_token = || refuse(&Refusal::UnknownToken { token: id });
         let names = state.read(|view| certus_ca::names_of_token(view, &id));
-        let names = names.map_err(|error| refuse(&error))?.ok_or_else(unknown_token)?;
+        let names = names?.ok_or_else(unknown_token)?;
         let profiles =
             (!request.profiles.is_empty()).then(|| read_profiles(&request.profiles)).transpose()?;
         let lost = state.scan(|view| certus_ca::journal::lost_names(view, &id, state.now()));
-        let lost = TokenName::join(&lost.map_err(|error| refuse(&error))?, &[]);
+        let lost = TokenName::join(&lost?, &[]);
         if let Some(unknown) = removed.iter().find(|name| !names.contains(name) && !lost.contains(name)) {
             let known: Vec<String> = names.iter().map(ToString::to_string).collect();
             let why = certus_pki::Diagnostic::new(
@@ -119,7 +114,7 @@ impl Cluster {
                 true => "nothing to remove: the token has no SANs".to_owned(),
                 false => format!("one of: {}", known.join(", ")),
             };
-            return Err(refuse(&why.compared(expected, unknown).hint(hint)));
+            return Err(refuse(why.compared(expected, unknown).hint(hint)));
         }
         let undecided = lost.iter().filter(|name| !removed.contains(name) && !added.contains(name));
         let undecided = Vec::from_iter(undecided.map(ToString::to_string));
@@ -128,7 +123,7 @@ impl Cluster {
                 error_code::USAGE,
                 "nothing was changed: a restore removed SANs from this token that applications still use",
             );
-            return Err(refuse(&why.fact("names", undecided.join(", ")).hint(
+            return Err(refuse(why.fact("names", undecided.join(", ")).hint(
                 "repeat the command with --san NAME for each SAN to keep, and --remove-san NAME for each to revoke",
             )));
         }
@@ -153,7 +148,7 @@ impl Cluster {
         self.wait_for_issuers(&before, &issuers, false).await?;
         let token =
             state.read(|view| AnyToken::read(view, &id)?.map(|token| token_to_wire(view, token)).transpose());
-        let token = token.map_err(|error| refuse(&error))?.ok_or_else(unknown_token)?;
+        let token = token?.ok_or_else(unknown_token)?;
         Ok(v1::Token {
             revoked_programs,
             revokes_removed,
@@ -164,11 +159,10 @@ impl Cluster {
 
     fn signing_issuers(&self) -> Result<(ClusterState, Vec<IssuerView>), Status> {
         let state = &self.context.state;
-        let read =
-            state.read(|view| Ok((certus_ca::cluster(view)?, certus_ca::all_issuers(view, state.now())?)));
-        let (cluster, mut issuers) = read.map_err(|error| refuse(&error))?;
+        let (cluster, mut issuers) =
+            state.read(|view| Ok((certus_ca::cluster(view)?, certus_ca::all_issuers(view, state.now())?)))?;
         issuers.retain(|issuer| issuer.state == IssuerState::Signing);
-        Ok((cluster.ok_or_else(|| refuse(&not_initialised()))?, issuers))
+        Ok((cluster.ok_or_else(|| refuse(not_initialised()))?, issuers))
     }
 
     /// Waits a moment until every manager has the issuers that a change demands, because the operator's next
@@ -211,7 +205,7 @@ fn unless_zero(secs: u32) -> Option<Lifetime> {
 }
 
 fn read_names(names: &[String]) -> Result<Vec<TokenName>, Status> {
-    names.iter().map(|name| parsed("san", name).map_err(|error| refuse(&error))).collect()
+    names.iter().map(|name| parsed("san", name).map_err(refuse)).collect()
 }
 
 /// Parses profile names. Returns an empty list if all profiles are permitted.
@@ -221,7 +215,7 @@ fn read_profiles(names: &[String]) -> Result<Vec<ServiceProfile>, Status> {
     {
         let unknown = shorten(unknown, 40);
         let why = Diagnostic::new(error_code::BAD_MESSAGE, "there is no such profile");
-        return Err(refuse(&why.compared(known.join(", "), unknown)));
+        return Err(refuse(why.compared(known.join(", "), unknown)));
     }
     let is_named = |wanted: &str| names.iter().any(|name| name == wanted);
     Ok(ServiceProfile::ALL

@@ -44,12 +44,10 @@ impl Cluster {
                 certus_ca::last_backup(view)?,
             ))
         });
-        let (cluster, roots, (rotation, adopted, policy), issuers, forecast, last_backup) =
-            read.map_err(|error| refuse(&error))?;
-        let cluster = cluster.ok_or_else(|| refuse(&not_initialised()))?;
-        let managers = context.managers.on_record().map_err(|error| refuse(&error))?;
-        let trusted =
-            context.state.read(|view| certus_ca::current_roots(view, now)).map_err(|error| refuse(&error))?;
+        let (cluster, roots, (rotation, adopted, policy), issuers, forecast, last_backup) = read?;
+        let cluster = cluster.ok_or_else(|| refuse(not_initialised()))?;
+        let managers = context.managers.on_record()?;
+        let trusted = context.state.read(|view| certus_ca::current_roots(view, now))?;
         let rotation =
             rotation.map(|rotation| rotation_state(&RootRotation { trusted, ..rotation }, &roots, now));
         let roots = roots.iter().filter(|root| root.active).map(|root| authority(&root.der));
@@ -66,22 +64,20 @@ impl Cluster {
             crate::approvals::waiting(context),
             reports::failing(context)
         );
-        let is_held = context.root_rotation.is_held().map_err(|error| refuse(&error))?;
-        let restored = restored.map_err(|error| refuse(&error))?;
-        let poll = poll.map_err(|error| refuse(&error))?;
+        let is_held = context.root_rotation.is_held()?;
+        let restored = restored.map_err(refuse)?;
+        let poll = poll?;
         let root_state = forecast.map(|forecast| root_state(&forecast, now, context, &poll));
-        let restore = restored::state(context, |node| seen.connected.contains_key(node))
-            .map_err(|error| refuse(&error))?;
+        let restore = restored::state(context, |node| seen.connected.contains_key(node)).map_err(refuse)?;
         let kept = restored::count_kept(&restored.reports);
         let circumstances = Circumstances {
             moved_to: None,
             is_root_in_token: root_state.as_ref().is_some_and(|root| !root.key_uri.is_empty()),
             has_reports: kept > 0 || !restored.certs.is_empty() || restore.as_ref().and_then(waits).is_some(),
         };
-        let waiting = waiting.map_err(|error| refuse(&error))?.waiting;
+        let waiting = waiting.map_err(refuse)?.waiting;
         let (outstanding, checklist) = self.outstanding(&waiting, &seen.connected, circumstances).await?;
-        let followers = context.state.scan(|view| Followers::read(view, &seen.connected));
-        let followers = followers.map_err(|error| refuse(&error))?;
+        let followers = context.state.scan(|view| Followers::read(view, &seen.connected))?;
         let own = v1::ManagerState {
             node: context.identity.to_string(),
             answers: true,
@@ -94,13 +90,12 @@ impl Cluster {
         let undecided = context.managers.undecided(&poll);
         let (programs_failing, program_failures) = outstanding::program_failures(&seen.connected);
         let (offline, ended) = enforcement::offline(context, &seen.connected)?;
-        let read = context.state.scan(|view| {
+        let (overdue, active) = context.state.scan(|view| {
             Ok((
                 overdue(view, now, NAMED_MAX, |node| seen.connected.contains_key(node))?,
                 certus_ca::active_nodes(view)?,
             ))
-        });
-        let (overdue, active) = read.map_err(|error| refuse(&error))?;
+        })?;
         let gaps = enforcement::gaps(context, &seen.connected)?;
         let cut = v1::CutLists {
             overdue: overdue.len() >= NAMED_MAX,
@@ -118,7 +113,7 @@ impl Cluster {
         Ok(v1::ClusterStatus {
             service_count,
             degraded_services,
-            webhook: context.webhook.status().map_err(|error| refuse(&error))?,
+            webhook: context.webhook.status()?,
             cluster: cluster.name.to_string(),
             epoch: Some(epoch_to_wire(cluster.epoch)),
             founded_at: cluster.founded_at.secs(),
@@ -128,10 +123,10 @@ impl Cluster {
             roots: roots.collect(),
             issuers: issuers(true),
             issuers_for_services: issuers(false),
-            failing_routes: Some(failing.map_err(|error| refuse(&error))?),
+            failing_routes: Some(failing?),
             cut: Some(cut),
             restore,
-            unlisted: context.revocation_lists.never_listed().map_err(|error| refuse(&error))?,
+            unlisted: context.revocation_lists.never_listed().map_err(refuse)?,
             checklist: Some(checklist),
             gaps,
             connected_count: seen.connected.len() as u64,

@@ -22,9 +22,8 @@ impl Cluster {
         let url = Zeroizing::new(request.url);
         let secret = Zeroizing::new(request.secret);
         let target = (!url.is_empty()).then(|| Target::new(&url, &secret, &request.format)).transpose();
-        let target = target.map_err(|error| refuse(&error))?;
-        let sealed =
-            target.as_ref().map(|target| webhook.seal(target)).transpose().map_err(|error| refuse(&error))?;
+        let target = target.map_err(refuse)?;
+        let sealed = target.as_ref().map(|target| webhook.seal(target)).transpose().map_err(refuse)?;
         self.propose(&LifeCycleCommand::SetWebhook { sealed, by: by.clone() }.into()).await?;
         info!(%by, is_set = target.is_some(), "the webhook was changed");
         let Some(target) = target else { return Ok(v1::SetWebhookReply::default()) };

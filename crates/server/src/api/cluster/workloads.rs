@@ -10,7 +10,6 @@ use tracing::info;
 
 use super::outstanding::{NAMES_MAX, names};
 use super::{Cluster, unexpected_reply};
-use crate::api::refuse;
 use crate::state::view::failures_of;
 
 impl Cluster {
@@ -19,7 +18,7 @@ impl Cluster {
         request: v1::WorkloadRequest,
         by: SpiffeId,
     ) -> Result<v1::WorkloadList, Status> {
-        let workload: NodeId = parsed("workload", &request.workload).map_err(|error| refuse(&error))?;
+        let workload: NodeId = parsed("workload", &request.workload)?;
         let on = request.nodes.join(", ");
         let command = ServiceCommand::AllowWorkload {
             workload: workload.clone(),
@@ -64,10 +63,9 @@ impl Cluster {
     /// Returns the rules of one workload, or of all.
     pub(super) fn workloads(&self, only: Option<&NodeId>) -> Result<v1::WorkloadList, Status> {
         let now = self.context.state.now();
-        let read = self.context.state.scan(|view| {
+        let (rules, certs) = self.context.state.scan(|view| {
             Ok((certus_ca::workload_rules(view, only)?, certus_ca::live_service_certs(view, now)?))
-        });
-        let (rules, certs) = read.map_err(|error| refuse(&error))?;
+        })?;
         let mut running: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
         for cert in certs {
             if let ServiceHolder::Workload { node, workload } = cert.holder {
@@ -93,6 +91,6 @@ impl Cluster {
 
 /// Returns the command that `request` asks for.
 pub(super) fn forbid_command(request: &v1::WorkloadRequest, by: SpiffeId) -> Result<Command, Status> {
-    let workload = parsed("workload", &request.workload).map_err(|error| refuse(&error))?;
+    let workload = parsed("workload", &request.workload)?;
     Ok(Command::Service(ServiceCommand::ForbidWorkload { workload, nodes: request.nodes.clone(), by }))
 }

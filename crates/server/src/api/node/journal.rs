@@ -19,7 +19,7 @@ fn seal(context: &ManagerContext) -> Result<&JournalSeal, Diagnostic> {
     if let Some(seal) = context.journal_seal.get() {
         return Ok(seal);
     }
-    let seal = JournalSeal::of(&context.dir, &context.identity.cluster).map_err(|error| error.explain())?;
+    let seal = JournalSeal::of(&context.dir, &context.identity.cluster)?;
     Ok(context.journal_seal.get_or_init(|| seal))
 }
 
@@ -27,7 +27,7 @@ fn read<T>(
     context: &ManagerContext,
     read: impl FnOnce(&dyn View) -> Result<T, StoreError>,
 ) -> Result<T, Diagnostic> {
-    context.state.read(|view| read(view)).map_err(|error| error.explain())
+    context.state.read(|view| read(view)).map_err(Diagnostic::from)
 }
 
 /// Returns true if a node has followed managers to an epoch that the record lacks.
@@ -87,7 +87,7 @@ pub(super) async fn take_back(
     })?;
     if witness.is_some() || !receipts.is_empty() {
         let command = LifeCycleCommand::RecordWitness { witness, receipts, by };
-        context.state.propose(&command.into()).await.map_err(|error| error.explain())?;
+        context.state.propose(&command.into()).await?;
     }
     Ok(v1::ReturnJournalReply {
         is_wanted: true,
@@ -145,7 +145,7 @@ async fn recover(
             let withdrawal = certus_pki::escape::line(&entry.withdrawal.to_string()).to_string();
             warn!(%node, at = %entry.at, withdrawal, "a node has reported a revocation or other change that the database had lost");
             let command = LifeCycleCommand::RecoverWithdrawal {
-                salt: new_salt().map_err(|error| error.explain())?,
+                salt: new_salt()?,
                 entry: Box::new(entry),
                 reporter: node.clone(),
                 by: context.identity.clone(),
@@ -267,16 +267,8 @@ impl Sent {
             reached: Some(epoch_to_wire(reached)),
             complete_from: Some(epoch_to_wire(*complete_from)),
             heard_at: confirmed_at.unwrap_or(0).max(changed_at).min(now),
-            entries: entries
-                .iter()
-                .map(|entry| seal.tag_entry(entry, to))
-                .collect::<Result<_, _>>()
-                .map_err(|error| error.explain())?,
-            receipts: receipts
-                .iter()
-                .map(|receipt| seal.receipt(receipt))
-                .collect::<Result<_, _>>()
-                .map_err(|error| error.explain())?,
+            entries: entries.iter().map(|entry| seal.tag_entry(entry, to)).collect::<Result<_, _>>()?,
+            receipts: receipts.iter().map(|receipt| seal.receipt(receipt)).collect::<Result<_, _>>()?,
         };
         self.revision = Some(reached.revision);
         self.complete_at = Some(update.heard_at);

@@ -98,9 +98,9 @@ pub(super) async fn begin(
     let (key, chain) = certificate(state, &issuing, by).await?;
     let bundle = state.read(|view| certus_ca::bundle(view)).map_err(state_error)?;
     let bundle = bundle.ok_or(state_error(StateError::Mismatched { request: "restore" }))?;
-    let usable = Identity::new(&key, chain.clone()).map_err(|error| error.explain()).and_then(|identity| {
+    let usable = Identity::new(&key, chain.clone()).map_err(Diagnostic::from).and_then(|identity| {
         let snapshot = Snapshot::new(Some(Arc::new(identity)), Arc::new(bundle.clone()));
-        snapshot.check(state.now()).map_err(|error| error.explain())
+        snapshot.check(state.now()).map_err(Diagnostic::from)
     });
     usable.map_err(|why| BackupError::no_certificate(by, why))?;
     let at = state.now();

@@ -48,7 +48,7 @@ pub(crate) struct Judgement {
 impl Admission {
     /// Judges a token. If no rule admits it, this manager may only lack the newest rules.
     pub(crate) async fn judge_for(&self, proof: Proof<'_>, wish: &Wish<'_>) -> Result<Judgement, Diagnostic> {
-        let candidates = self.candidates().map_err(|error| error.explain())?;
+        let candidates = self.candidates()?;
         let judgement = self.judge(proof, &candidates).await?;
         if judgement.choose(wish).is_ok() {
             return Ok(judgement);
@@ -56,7 +56,7 @@ impl Admission {
         if !self.state.catch_up().await {
             return Err(crate::state::replicated_state::StateError::Behind.explain());
         }
-        let newest = self.candidates().map_err(|error| error.explain())?;
+        let newest = self.candidates()?;
         if newest == candidates { Ok(judgement) } else { self.judge(proof, &newest).await }
     }
 
@@ -69,7 +69,7 @@ impl Admission {
         if token.len() > RULE_TOKEN_BYTES_MAX {
             return Err(JwtRejection::TooLarge.explain());
         }
-        let claims = TokenClaims::read(token).map_err(|why| why.explain())?;
+        let claims = TokenClaims::read(token)?;
         let now = self.state.now();
         let mut judgement = Judgement {
             claims,
@@ -153,9 +153,7 @@ impl Admission {
         let verify = |keys: &JwtKeys| keys.verify(token, &policy, now).map(drop);
         match &rule.keys {
             None => self.issuer(rule).verify(verify).await,
-            Some(keys) => {
-                verify(&*self.fixed_keys(keys).map_err(|why| why.explain())?).map_err(|why| why.explain())
-            }
+            Some(keys) => verify(&*self.fixed_keys(keys)?).map_err(Diagnostic::from),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Instant;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use certus_ca::{AdmissionRule, Candidate, Login, LoginClient};
 use certus_pki::defaults::RULE_TOKEN_BYTES_MAX;
-use certus_pki::{Diagnostic, Explain, Sha256, error_code};
+use certus_pki::{Diagnostic, Sha256, error_code};
 use certus_sources::oidc::{Code, ProviderClient, redeem};
 use certus_wire::v1;
 
@@ -78,7 +78,7 @@ impl Admission {
             verifier: code_verifier.into(),
             redirect: Some(redirect_uri).filter(|uri| !uri.is_empty()),
         };
-        let candidates = self.candidates().map_err(|error| error.explain())?;
+        let candidates = self.candidates()?;
         let clients = candidates.iter().filter_map(|one| client_of(&one.rule, &candidates));
         let named = clients.filter(|client| client.issuer == issuer && client.id == client_id);
         let Some(client) = named.min_by_key(|client| client.secret.is_empty()) else { return Ok(None) };

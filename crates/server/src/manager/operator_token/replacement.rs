@@ -2,7 +2,7 @@
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{BlockTarget, NodeState};
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{NodeId, Role, SpiffeId, UnixTime, error_code};
 use serde::Deserialize;
 
@@ -61,7 +61,7 @@ pub(super) async fn check(context: &ManagerContext, id: NodeId, body: &[u8]) -> 
         let home = own.as_ref().map(|own| home_state(view, own, &operator)).transpose()?;
         Ok((home.unwrap_or(HomeState::Free), id_state(view, &operator, now)?))
     });
-    let (home, id_state) = states.map_err(|error| error.explain())?;
+    let (home, id_state) = states?;
     let id = &operator.id;
     let refusal = |message: String| Diagnostic::new(error_code::ALREADY_EXISTS, message);
     match (loss(home, id_state), own) {

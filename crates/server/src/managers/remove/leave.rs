@@ -33,9 +33,9 @@ async fn preview(State((removal, _)): State<(Arc<Removal>, watch::Sender<bool>)>
     let effects = async {
         refuse_last(&removal)?;
         let node = removal.managers.own.clone();
-        removal.require_possible(&node).await.map_err(|error| error.explain())?;
+        removal.require_possible(&node).await?;
         let command = Command::RemoveManager { node: node.clone(), compromised: false, by: node.clone() };
-        let effects = removal.managers.state.preview(&[command]).await.map_err(|error| error.explain())?;
+        let effects = removal.managers.state.preview(&[command]).await?;
         let mut effects = EffectReport::all(&effects);
         effects.extend(removal.loss_of_root_token(&node).await);
         Ok(serde_json::json!(effects))
@@ -80,7 +80,7 @@ async fn remove_own(removal: &Removal) -> Result<String, Diagnostic> {
 }
 
 fn refuse_last(removal: &Removal) -> Result<(), Diagnostic> {
-    let present = removal.managers.present().map_err(|error| error.explain())?;
+    let present = removal.managers.present()?;
     if present.iter().any(|manager| manager.node != removal.managers.own) {
         return Ok(());
     }

@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::response::Response;
 use axum::routing::post;
 use certus_hsm::{CaKey, KeyUri, TokenKey};
-use certus_pki::{Diagnostic, Explain, NodeId, Passphrase, PrivateKey, error_code};
+use certus_pki::{Diagnostic, NodeId, Passphrase, PrivateKey, error_code};
 use certus_raft::storage::blocking;
 use serde_json::json;
 
@@ -68,7 +68,7 @@ fn open_key(text: &str) -> Result<CaKey, Diagnostic> {
         return TokenKey::open(&text.parse()?).map(CaKey::Token);
     };
     let key = blocking(|| PrivateKey::from_pem_with(pem, Some(&Passphrase::from_file_text(passphrase))));
-    key.map(CaKey::Memory).map_err(|error| error.explain())
+    key.map(CaKey::Memory).map_err(Diagnostic::from)
 }
 
 async fn next_key(State(root): State<Arc<OfflineRoot>>, body: String) -> Response {

@@ -4,8 +4,7 @@ use certus_ca::IssuerPurpose;
 use certus_hsm::{CaKey, KeyPlace};
 use certus_pki::defaults::{BACKDATE, ROOT_LIFETIME};
 use certus_pki::{
-    CaPlan, Certificate, ClusterName, Diagnostic, Explain, Issuer, KeyType, Subject, UnixTime, Validity,
-    error_code,
+    CaPlan, Certificate, ClusterName, Diagnostic, Issuer, KeyType, Subject, UnixTime, Validity, error_code,
 };
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
@@ -23,17 +22,13 @@ impl RootRotator {
         former: &SigningRoot,
         request: &v1::RotateRootRequest,
     ) -> Result<NewRoot, Diagnostic> {
-        let roots =
-            self.managers.state.read(|view| certus_ca::roots(view)).map_err(|error| error.explain())?;
-        self.managers.state.check_clock().map_err(|error| error.explain())?;
+        let roots = self.managers.state.read(|view| certus_ca::roots(view))?;
+        self.managers.state.check_clock()?;
         let validity = self.validity_after(former)?;
         let plan = CaPlan::root(cluster, validity);
         let plan = CaPlan { common_name: format!("{} {}", plan.common_name, roots.len() + 1), ..plan };
         let subject = (!request.subject.is_empty()).then(|| Subject::from_der(&request.subject));
-        let subject = subject
-            .transpose()
-            .map_err(|error| error.explain())?
-            .or_else(|| following(former, &plan.common_name));
+        let subject = subject.transpose()?.or_else(|| following(former, &plan.common_name));
         if let Some(name) = subject.as_ref().map(Subject::to_string)
             && (name.is_empty()
                 || roots.iter().any(|root| {
@@ -48,13 +43,9 @@ impl RootRotator {
             .hint("add a number or the year to the common name"));
         }
         let key = self.next_key(former, request)?;
-        let serial = fresh_serial().map_err(|error| error.explain())?;
+        let serial = fresh_serial()?;
         let certificate = key.sign(|key| Issuer::cluster_root(&plan, subject.as_ref(), serial, key));
-        Ok(NewRoot {
-            certificate: certificate.map_err(|error| error.explain())?,
-            key,
-            replaces: former.key_hash,
-        })
+        Ok(NewRoot { certificate: certificate?, key, replaces: former.key_hash })
     }
 
     /// Returns the validity of the next root. It begins with the cluster: a root from clocks that are ahead would lock
@@ -62,10 +53,10 @@ impl RootRotator {
     fn validity_after(&self, former: &SigningRoot) -> Result<Validity, Diagnostic> {
         let state = &self.managers.state;
         let from_now = Validity::starting(state.now(), ROOT_LIFETIME);
-        let cluster = state.read(|view| certus_ca::cluster(view)).map_err(|error| error.explain())?;
+        let cluster = state.read(|view| certus_ca::cluster(view))?;
         let Some(cluster) = cluster else { return Ok(from_now) };
         // The former root cross-signs it for the same time.
-        let former = Certificate::from_der(&former.der).map_err(|error| error.explain())?;
+        let former = Certificate::from_der(&former.der)?;
         let not_before = cluster.founded_at.minus(BACKDATE).max(former.not_before);
         Ok(Validity { not_before: not_before.min(from_now.not_before), ..from_now })
     }
@@ -80,7 +71,7 @@ impl RootRotator {
         if let Some(key) = &request.token_key {
             return self.dir.root_named(key);
         }
-        let same = Certificate::from_der(&former.der).map_err(|error| error.explain())?.public_key.key_type();
+        let same = Certificate::from_der(&former.der)?.public_key.key_type();
         let key_type = key_type(request)?.unwrap_or(same);
         if request.step() == Step::Begin && !request.in_files {
             let current = self.key_of(former)?;
@@ -100,10 +91,9 @@ impl RootRotator {
     ) -> Result<Vec<Vec<u8>>, Diagnostic> {
         let state = &self.managers.state;
         let now: UnixTime = state.now();
-        let issuers =
-            state.read(|view| certus_ca::all_issuers(view, now)).map_err(|error| error.explain())?;
+        let issuers = state.read(|view| certus_ca::all_issuers(view, now))?;
         let ends = new.certificate.certificate().not_after;
-        let url = state.public_url().map_err(|error| error.explain())?;
+        let url = state.public_url()?;
         let root = new.certificate.clone().published_at(url);
         let mut signed = Vec::new();
         for issuer in issuers
@@ -111,13 +101,13 @@ impl RootRotator {
             .filter(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.state.is_trusted())
             .filter(|issuer| !(is_compromised && issuer.was_shared))
         {
-            let issuer = Certificate::from_der(&issuer.der).map_err(|error| error.explain())?;
+            let issuer = Certificate::from_der(&issuer.der)?;
             let plan = CaPlan::same_as(&issuer, cluster, ends);
-            let serial = fresh_serial().map_err(|error| error.explain())?;
-            let subject = Subject::from_der(&issuer.subject_der).map_err(|error| error.explain())?;
+            let serial = fresh_serial()?;
+            let subject = Subject::from_der(&issuer.subject_der)?;
             let reissued =
                 new.key.sign(|key| root.sign_ca_as(&subject, &plan, &issuer.public_key, serial, key));
-            signed.push(reissued.map_err(|error| error.explain())?.certificate().der.clone());
+            signed.push(reissued?.certificate().der.clone());
         }
         Ok(signed)
     }
@@ -137,8 +127,5 @@ fn following(former: &SigningRoot, common_name: &str) -> Option<Subject> {
 
 fn key_type(request: &v1::RotateRootRequest) -> Result<Option<KeyType>, Diagnostic> {
     let named = Some(&request.root_key_type).filter(|named| !named.is_empty());
-    named
-        .map(|named| certus_wire::parsed("root_key_type", named))
-        .transpose()
-        .map_err(|error| error.explain())
+    named.map(|named| certus_wire::parsed("root_key_type", named)).transpose().map_err(Diagnostic::from)
 }

@@ -1,7 +1,7 @@
 //! Computes the effects of a rotation step for a dry run, without the root's key.
 
 use certus_ca::{Command, Effects, HolderKind, LifeCycleCommand, Outcome, RotateRoot};
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Lifetime, SpiffeId};
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
@@ -23,21 +23,20 @@ impl RootRotator {
             Step::Begin | Step::Compromised => Command::RotateRoot(self.throwaway_rotation(request, by)?),
             _ => self.end_command(request, by.clone()).await?.0,
         };
-        let mut effects =
-            state.preview(std::slice::from_ref(&command)).await.map_err(|error| error.explain())?;
+        let mut effects = state.preview(std::slice::from_ref(&command)).await?;
         let finishes = matches!(command, Command::FinishRootRotation { .. });
         if finishes || matches!(command, Command::LifeCycle(LifeCycleCommand::FinishSoon { .. })) {
-            self.add_served(&mut effects, finishes).await.map_err(|error| error.explain())?;
+            self.add_served(&mut effects, finishes).await?;
         }
-        if request.step() == Step::Begin || (finishes && self.is_held().map_err(|error| error.explain())?) {
-            effects.effects.extend(self.effect_on_programs().await.map_err(|error| error.explain())?);
+        if request.step() == Step::Begin || (finishes && self.is_held()?) {
+            effects.effects.extend(self.effect_on_programs().await?);
         }
         let mut effects = crate::effects::to_wire(&effects);
         let ends_urls = match request.step() {
             Step::Begin => state.read(|view| certus_ca::ends_urls(view, false, state.now())),
             step => Ok(matches!(step, Step::Compromised | Step::Undo)),
         };
-        effects.extend(ends_urls.map_err(|error| error.explain())?.then(|| ended_urls(request.step())));
+        effects.extend(ends_urls?.then(|| ended_urls(request.step())));
         Ok(effects)
     }
 
@@ -65,8 +64,7 @@ impl RootRotator {
         let (cluster, former) = self.root_to_replace(&request.replaces)?;
         let is_planned = request.step() == Step::Begin;
         if is_planned {
-            crate::state::company::require_room_for_root(&self.managers.state)
-                .map_err(|error| error.explain())?;
+            crate::state::company::require_room_for_root(&self.managers.state)?;
         }
         if is_planned && former.is_offline() && request.cross.is_empty() {
             return Err(explain_offline(KeysError::RootOffline { root: former.key_hash }));

@@ -1,6 +1,6 @@
 //! Checks that the root which remains after a rotation can sign: its PKCS#11 token may have lost the key meanwhile.
 
-use certus_pki::{Diagnostic, Explain};
+use certus_pki::Diagnostic;
 
 use super::RootRotator;
 use crate::keys::signing_root::{SigningRoot, former_root};
@@ -26,11 +26,11 @@ impl RootRotator {
     }
 
     fn former_root(&self) -> Result<Option<SigningRoot>, Diagnostic> {
-        self.managers.state.read(|view| former_root(view)).map_err(|error| error.explain())
+        self.managers.state.read(|view| former_root(view)).map_err(Diagnostic::from)
     }
 
     /// The operator answers for the key of an offline root.
     fn require_signature(&self, root: &SigningRoot) -> Result<(), Diagnostic> {
-        self.key_of(root).ok().map_or(Ok(()), |key| key.check().map_err(|error| error.explain()))
+        self.key_of(root).ok().map_or(Ok(()), |key| key.check().map_err(Diagnostic::from))
     }
 }

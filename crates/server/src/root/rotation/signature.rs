@@ -2,7 +2,7 @@
 
 use certus_ca::{Command, Company, CompanyState, LifeCycleCommand, NameLimits, RootSignature};
 use certus_pki::chain::check_signed_root;
-use certus_pki::{Certificate, Csr, Diagnostic, Explain, SpiffeId, error_code};
+use certus_pki::{Certificate, Csr, Diagnostic, SpiffeId, error_code};
 use certus_wire::v1;
 use certus_wire::v1::company_root_request::Step;
 
@@ -18,23 +18,19 @@ impl RootRotator {
     ) -> Result<v1::CompanyRootReply, Diagnostic> {
         let state = &self.managers.state;
         let (_, signing) = self.signing_root()?;
-        let root = Certificate::from_der(&signing.der).map_err(|error| error.explain())?;
+        let root = Certificate::from_der(&signing.der)?;
         let mut reply = v1::CompanyRootReply { root: root.der.clone(), ..Default::default() };
         match request.step() {
             Step::Request if signing.is_offline() => {}
             Step::Request => {
                 let made = self.key_of(&signing)?.with(|key| Csr::make_for_root(key, &root));
-                reply.request = made.map_err(|error| error.explain())?.map_err(|error| error.explain())?;
+                reply.request = made??;
             }
             Step::Check | Step::Complete => {
                 let signature = self.check_answer(&root, &request)?;
                 reply.unreachable_roots = self.roots_lost_by(&signature)?;
                 let signed = Company { state: CompanyState::Signed, signature, is_awaited: false };
-                reply.company = Some(
-                    state
-                        .scan(|view| company::to_wire(view, &signed, state.now()))
-                        .map_err(|error| error.explain())?,
-                );
+                reply.company = Some(state.scan(|view| company::to_wire(view, &signed, state.now()))?);
                 if request.step() == Step::Complete {
                     self.set_signature(Some(signed.signature), by, &mut reply).await?;
                 }
@@ -42,9 +38,7 @@ impl RootRotator {
             Step::Remove => {
                 reply.company = self.company();
                 // After a restore, an absent worker may still return a signature.
-                let restore = state
-                    .read(|view| certus_ca::journal::last_restore(view))
-                    .map_err(|error| error.explain())?;
+                let restore = state.read(|view| certus_ca::journal::last_restore(view))?;
                 if reply.company.is_some() || restore.is_some() {
                     self.set_signature(None, by, &mut reply).await?;
                 }
@@ -65,7 +59,7 @@ impl RootRotator {
     fn require_usable(&self, answer: &Certificate) -> Result<(), Diagnostic> {
         let is_revoked =
             self.managers.state.read(|view| certus_ca::is_signature_revoked(view, &answer.fingerprint()));
-        if is_revoked.map_err(|error| error.explain())? {
+        if is_revoked? {
             return Err(Diagnostic::new(
                 error_code::COMPANY_ANSWER,
                 "an admin has confirmed that the external CA revoked this answer",
@@ -73,7 +67,7 @@ impl RootRotator {
             .fact("serial", answer.serial)
             .hint("ask for a new one: certus cluster root request --output FILE"));
         }
-        if self.is_held().map_err(|error| error.explain())? {
+        if self.is_held()? {
             return Err(Diagnostic::new(
                 error_code::ROOT_ROTATION,
                 "the answer is valid, but applications have not loaded the new root's CRL yet",
@@ -92,22 +86,17 @@ impl RootRotator {
         let now = state.now();
         let given: Result<Vec<_>, _> =
             request.certificates.iter().map(|der| Certificate::from_der(der)).collect();
-        let mut given = given.map_err(|error| error.explain())?;
+        let mut given = given?;
         let mut checked = check_signed_root(root, &given, now);
         if checked.as_ref().is_err_and(|why| why.code == error_code::UNKNOWN_AUTHORITY) {
             // A renewal needs the company's CAs only if they have changed.
-            let known =
-                state.read(|view| certus_ca::root_signatures(view)).map_err(|error| error.explain())?;
+            let known = state.read(|view| certus_ca::root_signatures(view))?;
             given.extend(known.iter().take(1).flat_map(RootSignature::certificates).skip(1));
             checked = check_signed_root(root, &given, now);
         }
         // A client would take the codes of path validation for a refusal of its own certificate.
         let signed = checked.map_err(|why| Diagnostic { code: error_code::COMPANY_ANSWER, ..why })?;
-        if signed.room == 0
-            && state
-                .read(|view| company::has_distant_issuer(view, root, now))
-                .map_err(|error| error.explain())?
-        {
+        if signed.room == 0 && state.read(|view| company::has_distant_issuer(view, root, now))? {
             return Err(Diagnostic::new(
                 error_code::COMPANY_ANSWER,
                 "the path length leaves no room for the intermediate CAs of an undone root",
@@ -115,9 +104,7 @@ impl RootRotator {
             .hint("ask for a path length of 2; or run certus cluster root rotate, and send a new request"));
         }
         let limits = NameLimits::of(&signed.path);
-        let outside = state
-            .scan(|view| certus_ca::names_outside(view, &limits, now))
-            .map_err(|error| error.explain())?;
+        let outside = state.scan(|view| certus_ca::names_outside(view, &limits, now))?;
 
         if !outside.is_empty() && !request.allow_other_names {
             return Err(Diagnostic::new(error_code::OUTSIDE_CONSTRAINTS, "the external CA's name constraints exclude names that the cluster uses")
@@ -152,10 +139,10 @@ impl RootRotator {
         reply: &mut v1::CompanyRootReply,
     ) -> Result<(), Diagnostic> {
         let state = &self.managers.state;
-        self.managers.require_majority().await.map_err(|error| error.explain())?;
+        self.managers.require_majority().await?;
         let command = Command::from(LifeCycleCommand::SetRootSignature { signature, by });
         let effects = state.preview(std::slice::from_ref(&command)).await.unwrap_or_default();
-        reply.epoch = self.answer(state.propose(&command).await.map_err(|error| error.explain())?)?.epoch;
+        reply.epoch = self.answer(state.propose(&command).await?)?.epoch;
         reply.effects = crate::effects::to_wire(&effects);
         Ok(())
     }

@@ -163,6 +163,8 @@ impl Explain for ClockError {
     }
 }
 
+certus_pki::into_diagnostic!(ClockError);
+
 fn off(now: UnixTime, right: UnixTime, if_earlier: &str) -> String {
     match now < right {
         true => format!("{} {if_earlier}", apart(right, now)),

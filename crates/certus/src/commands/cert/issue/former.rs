@@ -2,7 +2,7 @@
 
 use certus_cadir::{CaDir, CaDirError, NewLeaf, Output};
 use certus_pki::defaults::BACKDATE;
-use certus_pki::{AltName, Certificate, Diagnostic, Explain, KeyType, Lifetime, Names, Subject};
+use certus_pki::{AltName, Certificate, Diagnostic, KeyType, Lifetime, Names, Subject};
 
 use super::usage;
 use crate::args::Issue;
@@ -87,7 +87,7 @@ impl Former {
             return Ok(own);
         }
         context.terminal.note(&format!("the SANs of the old certificate are kept: {shown}"));
-        Names::new(own.iter().cloned().chain(others)).map_err(|error| error.explain())
+        Names::new(own.iter().cloned().chain(others)).map_err(Diagnostic::from)
     }
 
     /// Returns its subject, unless `issue` gives one, or `own` has another common name.

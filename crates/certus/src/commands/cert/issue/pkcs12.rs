@@ -6,7 +6,7 @@ use certus_cadir::{CaDir, Existing, LeafKey, NewLeaf, Signing};
 use certus_pki::export::{Strength, identity_to_pkcs12};
 use certus_pki::inspect::AnyPrivateKey;
 use certus_pki::{
-    Certificate, Diagnostic, Explain, KeyType, Passphrase, PrivateKey, Signer, UnixTime, error_code, pem,
+    Certificate, Diagnostic, KeyType, Passphrase, PrivateKey, Signer, UnixTime, error_code, pem,
 };
 use zeroize::Zeroizing;
 
@@ -69,15 +69,13 @@ impl<'a> Pkcs12<'a> {
         key_type: Option<KeyType>,
         now: UnixTime,
     ) -> Result<CreatedCertificate, Diagnostic> {
-        let roots = dir.bundle().map_err(|error| error.explain())?;
+        let roots = dir.bundle()?;
         // Browsers and phones cannot use an Ed25519 key.
         let usual =
             Some(signing.key_type()).filter(|of_ca| *of_ca != KeyType::Ed25519).unwrap_or(KeyType::P256);
-        let key = PrivateKey::generate(key_type.unwrap_or(usual)).map_err(|error| error.explain())?;
+        let key = PrivateKey::generate(key_type.unwrap_or(usual))?;
         let leaf = NewLeaf { key: LeafKey::Theirs(key.public_key().clone()), ..leaf };
-        let made = dir
-            .issue(signing, vec![leaf], Existing::Refuse, now, &mut serials())
-            .map_err(|error| error.explain())?;
+        let made = dir.issue(signing, vec![leaf], Existing::Refuse, now, &mut serials())?;
         self.write(context, &key, &made[0].chain, roots.iter().map(|root| &root.der[..]))?;
         dir.inventory().iter().for_each(|inventory| ca_dir::note_adopted(context, inventory));
         note_limits(context, &made);
@@ -106,18 +104,17 @@ impl<'a> Pkcs12<'a> {
         chain: &str,
         roots: impl Iterator<Item = &'b [u8]>,
     ) -> Result<(), Diagnostic> {
-        let blocks = pem::decode(chain).map_err(|error| error.explain())?;
+        let blocks = pem::decode(chain)?;
         let mut certificates: Vec<&[u8]> = blocks.iter().map(|block| &block.der[..]).collect();
         for root in roots {
             certificates.push(root);
         }
-        let leaf = Certificate::from_der(certificates[0]).map_err(|error| error.explain())?;
-        let key =
-            pem::decode(&key.to_pem().map_err(|error| error.explain())?).map_err(|error| error.explain())?;
-        let key = AnyPrivateKey::from_block(&key[0], None).map_err(|error| error.explain())?;
+        let leaf = Certificate::from_der(certificates[0])?;
+        let key = pem::decode(&key.to_pem()?)?;
+        let key = AnyPrivateKey::from_block(&key[0], None)?;
         let strength = if self.issue.legacy { Strength::Older } else { Strength::Present };
         let file = identity_to_pkcs12(leaf.common_name(), &key, &certificates, &self.passphrase, strength);
-        let file = Zeroizing::new(file.map_err(|error| error.explain())?);
+        let file = Zeroizing::new(file?);
         if self.issue.legacy {
             context
                 .terminal

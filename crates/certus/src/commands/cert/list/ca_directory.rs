@@ -1,7 +1,7 @@
 //! `certus cert list` for a CA directory.
 
 use certus_cadir::{Access, CertStatus, Issued};
-use certus_pki::{Diagnostic, Explain, UnixTime, error_code};
+use certus_pki::{Diagnostic, UnixTime, error_code};
 use serde::Serialize;
 
 use crate::args::List;
@@ -36,7 +36,7 @@ pub(crate) fn run(context: &Context, list: &List) -> Result<Exit, Diagnostic> {
     refuse_clusters_options(list)?;
     let now = format::now();
     let dir = ca_dir::open(&list.ca_args, None, Access::Read)?;
-    let inventory = dir.inventory().map_err(|error| error.explain())?;
+    let inventory = dir.inventory()?;
     let before = list.expiring.map(|within| now.plus(within));
     let wanted = |(issued, status): &(&Issued, CertStatus)| {
         let named = list.node.as_deref().is_none_or(|node| issued.name == node);

@@ -2,7 +2,7 @@
 
 use certus_cadir::{CaDir, CaReplacement, Phase, RenewedBy, Signing, SigningPath, is_due_for_replacement};
 use certus_client::files::in_shell;
-use certus_pki::{Certificate, Diagnostic, Explain, UnixTime, error_code};
+use certus_pki::{Certificate, Diagnostic, UnixTime, error_code};
 
 use crate::args::CaSelection;
 use crate::files::{self, ca_dir};
@@ -26,7 +26,7 @@ impl CaExpiry {
         now: UnixTime,
     ) -> Result<CaExpiry, Diagnostic> {
         let place = ca_dir::ca_path(ca_args, None);
-        let root = dir.root().map_err(|error| error.explain())?;
+        let root = dir.root()?;
         let is_issuer = ca_dir::names_issuer(dir, &place);
         let path = match (signing, by) {
             (Some(signing), _) => dir.path_of_signing(signing),
@@ -41,7 +41,7 @@ impl CaExpiry {
             _ if ca_args.ca_key.is_some() => dir.path_of(&root, &[]),
             _ => dir.usual_path(now),
         };
-        let path = path.map_err(|error| error.explain())?;
+        let path = path?;
         let ca = path.first_to_end().clone();
         let option =
             format!("--ca {}", in_shell(&if is_issuer { ca_dir::given_dir(ca_args) } else { place }));

@@ -2,7 +2,7 @@
 
 use certus_cadir::{ALL_LISTS, Access, CaDir, CaDirError, Issued, Role, may_sign_lists};
 use certus_client::files::in_shell;
-use certus_pki::{Diagnostic, Explain, UnixTime, error_code};
+use certus_pki::{Diagnostic, UnixTime, error_code};
 use serde::Serialize;
 
 use crate::args::Revoke;
@@ -35,11 +35,11 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
     };
     let now = format::now();
     let mut dir = ca_dir::open(&revoke.ca_args, None, Access::Change)?;
-    let inventory = dir.inventory().map_err(|error| error.explain())?;
+    let inventory = dir.inventory()?;
     let named = match ca_dir::record_in_file(object, &dir, &inventory)? {
         Some(issued) => vec![issued],
         None => {
-            let found = inventory.known(object, now).map_err(|error| error.explain())?;
+            let found = inventory.known(object, now)?;
             found.into_iter().map(|(issued, _)| issued.clone()).collect()
         }
     };
@@ -49,7 +49,7 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
         {
             None
         }
-        plan => Some(plan.map_err(|error| error.explain())?),
+        plan => Some(plan?),
     };
     let certs = plan.as_ref().map_or(&[][..], |plan| &plan.certs);
     ca_dir::note_shared_serials(context, &inventory, certs, now);
@@ -69,7 +69,7 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
     }
     let mut update = ListUpdate::Written;
     if let Some(plan) = &plan {
-        dir.revoke(&inventory, plan, now).map_err(|error| error.explain())?;
+        dir.revoke(&inventory, plan, now)?;
         update = update_lists(context, &mut dir, &revoke.ca_args, None, now);
     }
     let report = Report {

@@ -99,7 +99,7 @@ impl Trust {
 
     fn add_revocations(&mut self, dir: &CaDir) -> Result<(), Diagnostic> {
         let inventory = dir.inventory().and_then(|inventory| inventory.check_decided().map(|()| inventory));
-        self.inventories.push(inventory.map_err(|error| error.explain())?);
+        self.inventories.push(inventory?);
         self.cas.extend(dir.cas().iter().filter_map(|files| dir.certificates(&files.cert).ok()).flatten());
         Ok(())
     }

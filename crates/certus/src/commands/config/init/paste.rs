@@ -6,7 +6,7 @@ use std::path::Path;
 use certus_os::system::HiddenInput;
 use certus_pki::key::Passphrase;
 use certus_pki::reader::{self, Unreadable};
-use certus_pki::{Diagnostic, Explain, error_code, pem};
+use certus_pki::{Diagnostic, error_code, pem};
 use zeroize::Zeroizing;
 
 use crate::files;
@@ -25,7 +25,7 @@ pub(super) fn certificates(texts: &[&str]) -> Result<String, Diagnostic> {
     for text in texts {
         let contents = match reader::read(text.as_bytes(), None) {
             Err(Unreadable::Empty | Unreadable::Unknown) => continue,
-            read => read.map_err(|error| error.explain())?,
+            read => read?,
         };
         for block in contents.labelled(CERTIFICATE) {
             let one = pem::encode(CERTIFICATE, &block.der);

@@ -3,7 +3,7 @@
 use certus_cadir::mesh::{self, AgentRequest, Pems};
 use certus_client::home;
 use certus_pki::key::Passphrase;
-use certus_pki::{AltName, Diagnostic, Explain, PrivateKey, UnixTime, error_code};
+use certus_pki::{AltName, Diagnostic, PrivateKey, UnixTime, error_code};
 use inquire::{Confirm, InquireError, Password, Select, Text};
 
 use super::document::Plan;
@@ -119,11 +119,11 @@ pub(super) fn own_name(options: &InitAgent) -> String {
 }
 
 fn ca_key(text: &str) -> Result<PrivateKey, Diagnostic> {
-    match PrivateKey::from_pem(text).map_err(|error| error.explain()) {
+    match PrivateKey::from_pem(text).map_err(Diagnostic::from) {
         Err(diagnostic) if diagnostic.code == error_code::PASSPHRASE_NEEDED => {
             let answer = Password::new("passphrase of the CA's key").without_confirmation().prompt();
             let passphrase = Passphrase::new(answer.map_err(prompt_error)?);
-            PrivateKey::from_pem_with(text, Some(&passphrase)).map_err(|error| error.explain())
+            PrivateKey::from_pem_with(text, Some(&passphrase)).map_err(Diagnostic::from)
         }
         read => read,
     }

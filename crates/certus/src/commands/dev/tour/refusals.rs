@@ -41,7 +41,7 @@ pub(super) async fn another_ca(tour: &TourState) -> Result<String, Diagnostic> {
 fn foreign_web_2() -> Result<(Identity, Sha256), Diagnostic> {
     let cluster: ClusterName = parsed(CLUSTER)?;
     let validity = Validity::starting(system_clock()(), CERTIFICATE_LIFETIME);
-    let key = || PrivateKey::generate(KeyType::P256).map_err(|error| error.explain());
+    let key = || PrivateKey::generate(KeyType::P256).map_err(Diagnostic::from);
     let root_key = key()?;
     let issuer_key = key()?;
     let leaf_key = key()?;
@@ -61,7 +61,7 @@ fn foreign_web_2() -> Result<(Identity, Sha256), Diagnostic> {
         .sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial(&leaf_key), &issuer_key)
         .map_err(diagnostic)?;
     let chain = vec![leaf, issuer.certificate().der.clone(), root.certificate().der.clone()];
-    let identity = Identity::new(&leaf_key, chain).map_err(|error| error.explain())?;
+    let identity = Identity::new(&leaf_key, chain)?;
     Ok((identity, root.key_hash()))
 }
 
@@ -81,7 +81,7 @@ pub(super) async fn posing_as_manager(tour: &TourState) -> Result<String, Diagno
     let impostor = impostor(tour, listener).await?;
 
     let token = tour.cluster.token("web-3", None, false).await?;
-    let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
+    let key = PrivateKey::generate(KeyType::P256)?;
     let id = parsed("web-3")?;
     let joined = join(&address, &token, Role::Worker, &id, &key, &system_clock()).await;
     let diagnostic = joined.as_ref().err().map(JoinError::explain);
@@ -96,7 +96,7 @@ pub(super) async fn posing_as_manager(tour: &TourState) -> Result<String, Diagno
     };
 
     let stored = tour.cluster.home.require_identity()?;
-    let operator = Identity::new(&stored.key, stored.chain).map_err(|error| error.explain())?;
+    let operator = Identity::new(&stored.key, stored.chain)?;
     let api = Api::new(vec![address], credentials(Some(operator), tour.bundle().await?));
     let called = api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
     let refused = called.as_ref().err().map(|error| error.explain().code);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use certus_client::api::Api;
-use certus_pki::{Csr, Diagnostic, Explain, KeyType, PrivateKey, Reason, error_code};
+use certus_pki::{Csr, Diagnostic, KeyType, PrivateKey, Reason, error_code};
 use certus_tls::{Client, Credentials};
 use certus_wire::v1;
 use tokio::io::AsyncReadExt;
@@ -25,7 +25,7 @@ pub(super) async fn of_the_caller(tour: &mut TourState) -> Result<String, Diagno
     };
     let ended = watch_end(live);
     // This client does not check revocations, so only web-1 can close the connection.
-    let held = tour.dial(&to_web_1(credentials.clone())?).await.map_err(|error| error.explain())?;
+    let held = tour.dial(&to_web_1(credentials.clone())?).await?;
 
     let cut_before = tour.cut();
     let start = Instant::now();
@@ -58,7 +58,7 @@ pub(super) async fn of_the_caller(tour: &mut TourState) -> Result<String, Diagno
 /// Checks that before the revocation, the second connection resumes the session of the first.
 async fn resumes(tour: &TourState, client: &Client) -> Result<(), Diagnostic> {
     for expected in [false, true] {
-        let mut tls = tour.dial(client).await.map_err(|error| error.explain())?;
+        let mut tls = tour.dial(client).await?;
         // The session tickets arrive with the first bytes of a response.
         request(&mut tls).await?;
         if tls.resumed() != expected {
@@ -83,12 +83,12 @@ const REJECTIONS: [certus_pki::ErrorCode; 3] =
     [error_code::REVOKED, error_code::RENEWAL_BARRED, error_code::PEER_REJECTED_US];
 
 async fn renewal_is_refused(tour: &TourState, credentials: Credentials) -> Result<(), Diagnostic> {
-    let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
-    let csr = Csr::make(&key, WEB_2).map_err(|error| error.explain())?;
+    let key = PrivateKey::generate(KeyType::P256)?;
+    let csr = Csr::make(&key, WEB_2)?;
     let api = Api::new(vec![tour.cluster.manager.address().to_string()], credentials);
     let renewed =
         api.node(async |mut node| node.renew(v1::RenewRequest { csr, ..Default::default() }).await).await;
-    match renewed.map_err(|error| error.explain()) {
+    match renewed.map_err(Diagnostic::from) {
         Err(diagnostic) if REJECTIONS.contains(&diagnostic.code) => Ok(()),
         Err(diagnostic) => {
             Err(not_observed("the renewal failed for another reason", error_code::RENEWAL_BARRED, diagnostic))

@@ -44,7 +44,7 @@ impl TourState {
     pub(super) async fn join(&mut self) -> Result<String, Diagnostic> {
         self.cluster.join().await?;
         for id in [WEB_1, WEB_2] {
-            let stored = self.cluster.files(id).load().map_err(|error| error.explain())?;
+            let stored = self.cluster.files(id).load()?;
             let stored = stored.ok_or_else(|| not_observed("a worker has no key", id, "no file"))?;
             let recorded = self.newest_key(id).await?;
             let own = stored.key.public_key().hash().as_bytes().to_vec();
@@ -83,9 +83,9 @@ impl TourState {
 
     /// Returns credentials from a worker's files, to act as that worker.
     pub(super) async fn posing_as(&self, id: &str) -> Result<Credentials, Diagnostic> {
-        let stored = self.cluster.files(id).load().map_err(|error| error.explain())?;
+        let stored = self.cluster.files(id).load()?;
         let stored = stored.ok_or_else(|| not_observed("a worker has no key", id, "no file"))?;
-        let identity = Identity::new(&stored.key, stored.chain).map_err(|error| error.explain())?;
+        let identity = Identity::new(&stored.key, stored.chain)?;
         Ok(credentials(Some(identity), self.bundle().await?))
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use certus_pki::{Diagnostic, Explain};
+use certus_pki::Diagnostic;
 use certus_server::{Manager, ManagerOptions};
 
 use crate::args::StartManager;
@@ -45,7 +45,7 @@ pub(crate) async fn serve_beside(
         settings.is_read_only = options.data_dir.join(DRILL_MARK).exists();
     });
     let Some(started) = signals.unless_stopped(Manager::start(options)).await else { return Ok(Exit::Done) };
-    let manager = started.map_err(|error| error.explain())?;
+    let manager = started?;
     signals.ready(&format!("{} is ready at {}", manager.identity(), manager.address()));
     let failure = tokio::select! {
         signal = signals.stopped() => {

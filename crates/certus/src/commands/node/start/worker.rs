@@ -52,8 +52,8 @@ fn with_identity(
     config: &Config,
     dir: &NodeDir,
 ) -> Result<NodeBuilder<ForWorker>, Diagnostic> {
-    let kept = dir.enrolled(Role::Worker).and_then(|enrolled| Ok((enrolled, dir.lost(Role::Worker)?)));
-    let (enrolled, lost) = kept.map_err(|error| error.explain())?;
+    let (enrolled, lost) =
+        dir.enrolled(Role::Worker).and_then(|enrolled| Ok((enrolled, dir.lost(Role::Worker)?)))?;
     let is_id_default = asked.is_none() && enrolled.is_empty() && start.oidc.is_none();
     // Keep the id of an earlier enrolment, even if the host name has changed.
     let named = || lost.first().cloned().unwrap_or_else(home::host_id);
