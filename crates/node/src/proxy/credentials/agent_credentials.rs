@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 
 use certus_pki::KeyPolicy;
-use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::diagnostic::Diagnostic;
 use certus_runtime::metrics::SourceStatus;
 use certus_sources::publish::{Follow, Layer, empty_credentials, sweep};
 use certus_sources::{Ephemeral, MaterialSpec, OwnKeys, Source, SourceError, Watch, check_own};
@@ -55,7 +55,7 @@ struct Awaited {
     issuer: Issuer,
     /// Taken by the task that waits for it.
     first: Mutex<Option<BoxFuture<'static, Watch>>>,
-    reload: Arc<Notify>,
+    reload: Notify,
     stop: CancellationToken,
 }
 
@@ -125,21 +125,16 @@ impl OwnSources {
     /// Replaces the stand-in, if there is one, as soon as Vault provides a certificate.
     pub(crate) fn await_successor(self: &Arc<OwnSources>, served: Served) {
         let current = self.current();
-        let Some(awaited) = &current.awaited else { return };
-        let Some(first) = awaited.first.lock().take() else { return };
-        let issuer = awaited.issuer.clone();
-        let reload = awaited.reload.clone();
-        let stop = awaited.stop.clone();
         let sources = self.clone();
-        let spec = current.spec.clone();
-        let keys = current.keys.clone();
         tokio::spawn(async move {
-            let first = stop.run_until_cancelled(issuer.wait(first, &reload, &sources.clock)).await;
-            let Some(source) = first else { return };
-            match sources.switch(Arc::new(LoadedSources::of(spec, keys, issuer.origin(&source), source))) {
-                Ok(_) => served.store(),
-                Err(why) => tracing::error!(code = %why.code, %why, "cannot use the new certificate"),
-            }
+            let LoadedSources { spec, keys, awaited, .. } = &*current;
+            let Awaited { issuer, first, reload, stop } = awaited.as_ref()?;
+            let first = first.lock().take()?;
+            let adopt = |source| {
+                let next = LoadedSources::of(spec.clone(), keys.clone(), issuer.origin(&source), source);
+                sources.switch(Arc::new(next)).map(|_| served.store())
+            };
+            stop.run_until_cancelled(issuer.until_adopted(first, reload, &sources.clock, adopt)).await
         });
     }
 
@@ -280,7 +275,7 @@ async fn load_with_stand_in(
         FirstCertificate::Awaited(first) => Mutex::new(Some(first)),
     };
     tracing::info!("the last good certificate serves until its successor is issued");
-    let awaited = Some(Awaited { issuer, first, reload: Arc::default(), stop: stop.child_token() });
+    let awaited = Some(Awaited { issuer, first, reload: Notify::new(), stop: stop.child_token() });
     let configured = stand_in.source;
     let last_good = Some(stand_in.last_good);
     Some(LoadedSources { spec, keys, configured, generated: None, last_good, awaited })
@@ -297,7 +292,7 @@ async fn load(
     let keys = OwnKeys::new(KeyPolicy::any());
     let start = async |source: Source, keys: OwnKeys| {
         let started = source.start(keys, clock.clone()).await;
-        started.map(Arc::new).map_err(|error| error.explain())
+        started.map(Arc::new).map_err(Diagnostic::from)
     };
     let configured = None;
     let last_good = None;
@@ -311,7 +306,7 @@ async fn load(
         awaited,
     };
     if !spec.is_empty() {
-        let source = source_of(spec, data_dir).map_err(|error| error.explain())?;
+        let source = source_of(spec, data_dir)?;
         let source = start(source, keys).await?;
         loaded.last_good = spec.cert.is_some().then(|| LastGood::of(Origin::of(spec, &source), &source));
         loaded.configured = Some(source);
@@ -320,7 +315,7 @@ async fn load(
         loaded.generated = match generated {
             Some(generated) => Some(generated),
             None => {
-                let generated = Ephemeral::new(name, []).map_err(|error| error.explain())?;
+                let generated = Ephemeral::new(name, [])?;
                 Some(start(generated.into(), OwnKeys::new(KeyPolicy::any())).await?)
             }
         };

@@ -58,18 +58,29 @@ impl Issuer {
         }
     }
 
-    /// Waits for `awaited`. A notification of `reload` restarts the request to Vault.
-    pub(crate) async fn wait(
+    /// Waits for a certificate that `adopt` can put in force, beginning with `awaited`. A notification of `reload` restarts
+    /// the request to Vault.
+    pub(crate) async fn until_adopted<T>(
         &self,
         mut awaited: BoxFuture<'static, Watch>,
         reload: &Notify,
         clock: &Clock,
-    ) -> Watch {
+        adopt: impl Fn(Watch) -> Result<T, Diagnostic>,
+    ) -> T {
         loop {
-            tokio::select! {
-                source = &mut awaited => return source,
-                () = reload.notified() => awaited = self.first(clock),
+            let first = tokio::select! {
+                source = awaited => Some(source),
+                () = reload.notified() => None,
+            };
+            if let Some(source) = first {
+                let why = match adopt(source) {
+                    Ok(adopted) => return adopted,
+                    Err(why) => why,
+                };
+                tracing::error!(code = %why.code, %why, "cannot use the new certificate");
+                tokio::time::sleep(UNUSABLE_RETRY).await;
             }
+            awaited = self.first(clock);
         }
     }
 
@@ -139,7 +150,7 @@ async fn first_of_vault(spec: MaterialSpec, data_dir: PathBuf, keys: OwnKeys, cl
             Ok(source) => source.start(keys.clone(), clock.clone()).await,
             Err(error) => Err(error),
         };
-        match started.map_err(|error| error.explain()) {
+        match started.map_err(Diagnostic::from) {
             Ok(source) => return source,
             Err(why) => {
                 tracing::warn!(code = %why.code, %why, hint = why.hint, "cannot use the certificate of Vault")
@@ -188,10 +199,9 @@ impl Succession {
         let clock = base.clock().clone();
         let mut roots = Vec::new();
         if ca.is_some() {
-            let source = source_of(&MaterialSpec { ca, ..MaterialSpec::default() }, None);
-            let source = source.map_err(|error| error.explain())?;
+            let source = source_of(&MaterialSpec { ca, ..MaterialSpec::default() }, None)?;
             let source = source.start(certus_sources::OwnKeys::default(), clock.clone()).await;
-            roots.push(Arc::new(source.map_err(|error| error.explain())?));
+            roots.push(Arc::new(source?));
         }
         let lends_identity = stand_in.as_ref().is_some_and(|stand_in| stand_in.last_good.is_of_cluster());
         let (last_good, source) = stand_in.map_or((None, None), |one| (Some(one.last_good), one.source));
@@ -230,18 +240,13 @@ struct Follower {
 }
 
 impl Follower {
-    async fn wait(self, mut awaited: BoxFuture<'static, Watch>, clock: Clock) {
+    async fn wait(self, awaited: BoxFuture<'static, Watch>, clock: Clock) {
         if self.in_force.lock().is_some() {
             tracing::info!("the last good certificate serves until its successor is issued");
         }
-        loop {
-            match self.adopt(self.issuer.wait(awaited, &self.reload, &clock).await) {
-                Ok(source) => return self.follow(&source).await,
-                Err(why) => tracing::error!(code = %why.code, %why, "cannot use the new certificate"),
-            }
-            tokio::time::sleep(UNUSABLE_RETRY).await;
-            awaited = self.issuer.first(&clock);
-        }
+        let source =
+            self.issuer.until_adopted(awaited, &self.reload, &clock, |source| self.adopt(source)).await;
+        self.follow(&source).await;
     }
 
     /// Puts the issuer's certificate in force. From then on new ones follow by themselves.
