@@ -14,6 +14,7 @@ use certus_pki::{
     Reason, Role, San, Sha256, SpiffeId, TokenId, UnixTime,
 };
 
+use crate::format::Persist;
 use crate::record::{AdoptedCert, AdoptedIssuer, Policy};
 
 pub use crate::record::settings::Settings;
@@ -26,19 +27,21 @@ pub use settings::check_settings;
 
 /// One change of the cluster's state, decided by [`decide`](crate::decide) on every replica. Exhaustive on
 /// purpose: it lists everything that the log can contain.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x01)]
+#[repr(u8)]
 pub enum Command {
     /// Initialises the cluster. Must be the first command and cannot be repeated.
-    Genesis(Genesis),
+    Genesis(Genesis) = 1,
     /// Creates a token.
-    CreateToken(CreateToken),
+    CreateToken(CreateToken) = 2,
     /// Revokes a token.
     RevokeToken {
         /// The token.
         token: TokenId,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 3,
     /// Records the certificate of a joining node.
     Admit {
         /// The node's request.
@@ -47,7 +50,7 @@ pub enum Command {
         planned_at: UnixTime,
         /// The signed certificate.
         der: Vec<u8>,
-    },
+    } = 4,
     /// Records a renewed certificate.
     Renew {
         /// The node's request.
@@ -56,7 +59,7 @@ pub enum Command {
         planned_at: UnixTime,
         /// The signed certificate.
         der: Vec<u8>,
-    },
+    } = 5,
     /// Revokes a node with all its certificates, or one certificate.
     Revoke {
         /// The node or certificate.
@@ -65,7 +68,7 @@ pub enum Command {
         reason: Reason,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 6,
     /// Sends a directive to a node.
     Direct {
         /// The node.
@@ -74,30 +77,30 @@ pub enum Command {
         directive: Directive,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 7,
     /// Adds an issuer whose leaf certificates are accepted.
     AddIssuer {
         /// The issuer's certificate, signed by an active root.
         der: Vec<u8>,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 8,
     /// Gives a node of role manager its member number and its issuer. It may then replicate and sign.
-    RegisterManager(RegisterManager),
+    RegisterManager(RegisterManager) = 9,
     /// Sets the address of a manager. The first such command gives the first manager its member number.
     SetManagerAddress {
         /// The manager, which sends this itself.
         node: SpiffeId,
         /// The address for the other managers, `host:port`.
         address: String,
-    },
+    } = 10,
     /// Makes a learner a voter.
     Promote {
         /// The manager.
         node: SpiffeId,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 11,
     /// Removes a manager: revokes its node and ends its membership.
     RemoveManager {
         /// The manager.
@@ -106,21 +109,21 @@ pub enum Command {
         compromised: bool,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 12,
     /// Distrusts the issuers of a removed manager.
     DistrustIssuers {
         /// The manager's former member number.
         member: u64,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 13,
     /// Deletes the encrypted key of the root, which the operator then keeps in a file.
     TakeRootOffline {
         /// The root's key.
         root: Sha256,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 30,
     /// Stores the root's key again, newly encrypted.
     BringRootOnline {
         /// The root's key.
@@ -129,52 +132,52 @@ pub enum Command {
         key_sealed: Vec<u8>,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 31,
     /// Replaces the root.
-    RotateRoot(RotateRoot),
+    RotateRoot(RotateRoot) = 40,
     /// Finishes the last root rotation: ends the trust in the replaced root.
     FinishRootRotation {
         /// The new root of the rotation. The command is refused if another root signs by then.
         signing: Sha256,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 41,
     /// Undoes the last root rotation: the replaced root signs again.
     UndoRootRotation {
         /// The new root of the rotation. The command is refused if another root signs by then.
         signing: Sha256,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 42,
     /// Accepts certificates of a CA outside the cluster, and records those that it issued. Repeated for more
     /// certificates than fit into one command.
-    AdoptCa(AdoptCa),
+    AdoptCa(AdoptCa) = 45,
     /// Publishes the CRL of the adopted root, or of a CA below it.
     AdoptIssuer {
         /// The CA.
         issuer: AdoptedIssuer,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 54,
     /// Ends the trust in the adopted CA.
     DistrustAdoptedCa {
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 46,
     /// Changes the cluster's policy.
     SetPolicy {
         /// The whole policy.
         policy: Policy,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 47,
     /// Changes the address at which the cluster publishes its revocation lists.
     SetPublicUrl {
         /// The address in later certificates; `None` if they have none.
         url: Option<PublicUrl>,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 49,
     /// Changes an operator's grant.
     SetGrant {
         /// The operator.
@@ -183,19 +186,19 @@ pub enum Command {
         grant: Grant,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 48,
     /// A restore, as earlier versions wrote it. See [`BeginGeneration`].
     Restore {
         /// The time at which the backup was made.
         made_at: UnixTime,
         /// The restored manager.
         by: SpiffeId,
-    },
+    } = 50,
     /// A recovery, as earlier versions wrote it. See [`BeginGeneration`].
     Recover {
         /// The manager.
         by: SpiffeId,
-    },
+    } = 51,
     /// Permits the log and the state to use a feature.
     UseFeature {
         /// The feature's name.
@@ -204,7 +207,7 @@ pub enum Command {
         members: Vec<u64>,
         /// The manager that asked the others.
         by: SpiffeId,
-    },
+    } = 60,
     /// [`Command::RegisterManager`] for a manager that states its features. Required once any feature is in
     /// use.
     RegisterManagerWithFeatures {
@@ -212,13 +215,13 @@ pub enum Command {
         registration: RegisterManager,
         /// The names of its features.
         features: Vec<String>,
-    },
+    } = 61,
     /// Skips every revision that a single manager may have used before an older copy of its data was
     /// restored.
     Resume {
         /// The manager.
         by: SpiffeId,
-    },
+    } = 53,
     /// Revokes an unknown certificate: one issued after the backup from which the cluster was restored.
     RevokeUnrecorded {
         /// The known facts about the certificate.
@@ -227,18 +230,18 @@ pub enum Command {
         reason: Reason,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 52,
     /// A command about external clients, which get their certificates over ACME.
-    Service(ServiceCommand),
+    Service(ServiceCommand) = 80,
     /// An event in the life of the cluster.
-    LifeCycle(LifeCycleCommand),
+    LifeCycle(LifeCycleCommand) = 90,
     /// Changes a part of a record, and keeps the rest.
     Amend {
         /// The change.
         amendment: Amendment,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 91,
 }
 
 impl Command {
@@ -284,7 +287,7 @@ impl Command {
 }
 
 /// A node of role manager that is to replicate and sign.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct RegisterManager {
     /// The node.
     pub node: SpiffeId,
@@ -299,7 +302,7 @@ pub struct RegisterManager {
 }
 
 /// A new root, with the certificates that the new and the former root signed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct RotateRoot {
     /// The key of the replaced root. The command is refused if another root signs by then.
     pub replaces: Sha256,
@@ -321,7 +324,7 @@ pub struct RotateRoot {
 }
 
 /// A CA outside the cluster, with certificates that it issued.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct AdoptCa {
     /// The adopted CA's root.
     pub root_der: Vec<u8>,
@@ -336,7 +339,7 @@ pub struct AdoptCa {
 
 /// A certificate that one of the cluster's issuers signed but that is not on record; a manager saw it in a
 /// handshake.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct UnrecordedCert {
     /// The certificate's issuer and serial.
     pub cert: CertId,
@@ -349,7 +352,7 @@ pub struct UnrecordedCert {
 }
 
 /// The initial content of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Genesis {
     /// The cluster's name.
     pub cluster: ClusterName,
@@ -370,7 +373,7 @@ pub struct Genesis {
 }
 
 /// The properties of a new token.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct CreateToken {
     /// The SHA-256 of the token's secret.
     pub secret_hash: Sha256,
@@ -395,7 +398,7 @@ pub struct CreateToken {
 }
 
 /// The request of a joining node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct JoinRequest {
     /// The SHA-256 of the token's secret.
     pub secret_hash: Sha256,
@@ -408,7 +411,7 @@ pub struct JoinRequest {
 }
 
 /// The request of a renewing node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct RenewRequest {
     /// The node.
     pub node: SpiffeId,
@@ -419,12 +422,13 @@ pub struct RenewRequest {
 }
 
 /// The object of a revocation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum Target {
     /// A node with all its certificates.
-    Node(SpiffeId),
+    Node(SpiffeId) = 1,
     /// One certificate.
-    Cert(CertId),
+    Cert(CertId) = 2,
 }
 
 /// The decision on a certificate request.
@@ -440,38 +444,40 @@ pub enum IssueDecision {
 }
 
 /// The reply to a command that was carried out.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x02)]
+#[repr(u8)]
 pub enum Reply {
     /// The cluster is initialised.
     Initialised {
         /// The cluster's first epoch.
         epoch: Epoch,
-    },
+    } = 1,
     /// The token was created.
     TokenCreated {
         /// The token's public id.
         token: TokenId,
         /// The time at which the token expires.
         expires_at: UnixTime,
-    },
+    } = 2,
     /// The token was revoked.
     TokenRevoked {
         /// The token.
         token: TokenId,
-    },
+    } = 3,
     /// The node was admitted with this certificate.
-    Admitted(Issued),
+    Admitted(Issued) = 4,
     /// The node got this new certificate.
-    Renewed(Issued),
+    Renewed(Issued) = 5,
     /// A certificate of the adopted CA was revoked.
     AdoptedCertRevoked {
         /// The certificate.
         cert: CertId,
         /// The revision of the change.
         revision: u64,
-    },
+    } = 45,
     /// The policy, the public address or a grant was changed.
-    PolicyChanged,
+    PolicyChanged = 47,
     /// Certificates were revoked.
     Revoked {
         /// The node of the certificates.
@@ -480,36 +486,36 @@ pub enum Reply {
         certs: Vec<CertId>,
         /// The revision of the change.
         revision: u64,
-    },
+    } = 6,
     /// The directive was recorded.
     Directed {
         /// The revision of the change.
         revision: u64,
-    },
+    } = 7,
     /// Leaf certificates of the issuer are accepted.
     IssuerAdded {
         /// The issuer's key.
         key_hash: Sha256,
         /// The revision of the change.
         revision: u64,
-    },
+    } = 8,
     /// The manager has a member number, and its issuer is accepted.
     ManagerRegistered {
         /// The manager's member number, which is never reused.
         member: u64,
         /// The revision of the change.
         revision: u64,
-    },
+    } = 9,
     /// The manager's address was set.
     ManagerAddressSet {
         /// The manager's member number.
         member: u64,
-    },
+    } = 10,
     /// The manager will become a voter.
     Promoted {
         /// The manager's member number.
         member: u64,
-    },
+    } = 11,
     /// The manager was removed.
     ManagerRemoved {
         /// The manager's member number, if it had one.
@@ -518,24 +524,24 @@ pub enum Reply {
         certs: Vec<CertId>,
         /// The revision of the change.
         revision: u64,
-    },
+    } = 12,
     /// Issuers were distrusted.
     IssuersDistrusted {
         /// The issuers.
         issuers: Vec<Sha256>,
         /// The revision of the change.
         revision: u64,
-    },
+    } = 13,
     /// The cluster has deleted the root's key.
     RootTakenOffline {
         /// The root's key.
         root: Sha256,
-    },
+    } = 30,
     /// The cluster has the root's key again.
     RootBroughtOnline {
         /// The root's key.
         root: Sha256,
-    },
+    } = 31,
     /// Other roots are trusted.
     RootsReplaced {
         /// The root that signs now.
@@ -544,40 +550,40 @@ pub enum Reply {
         revision: u64,
         /// The number of revoked tokens.
         tokens: u64,
-    },
+    } = 40,
     /// A new generation began after a restore.
     Restored {
         /// The new generation's first epoch.
         epoch: Epoch,
         /// The number of revoked tokens.
         tokens: u64,
-    },
+    } = 50,
     /// A new generation began with a single manager.
     Recovered {
         /// The new generation's first epoch.
         epoch: Epoch,
-    },
+    } = 51,
     /// The log and the state may use a feature.
     FeatureUsed {
         /// The feature's name.
         feature: String,
-    },
+    } = 60,
     /// A single manager continues.
     Resumed {
         /// The epoch at which it continues.
         epoch: Epoch,
-    },
+    } = 53,
     /// The reply to a [`ServiceCommand`].
-    Service(ServiceReply),
+    Service(ServiceReply) = 80,
     /// A [`LifeCycleCommand`] was carried out. [`preview`](crate::preview) returns its effects.
     Done {
         /// The revision after the command.
         revision: u64,
-    },
+    } = 90,
 }
 
 /// A recorded certificate, which may be sent (I4).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Issued {
     /// The certificate's node.
     pub node: SpiffeId,

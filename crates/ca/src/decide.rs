@@ -31,6 +31,8 @@ use std::net::IpAddr;
 use certus_pki::{Certificate, UnixTime};
 
 pub(crate) use change_set::ChangeSet;
+#[cfg(test)]
+pub(crate) use life_cycle::clock::declared_rows;
 pub(crate) use overlay::Overlay;
 pub use policy::amendment::names_of_token;
 

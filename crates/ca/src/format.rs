@@ -2,20 +2,18 @@
 //!
 //! A value consists of a tag for its kind, a version, and its fields in order: numbers are big-endian with a
 //! fixed width, strings and lists have a 32-bit length prefix, enums have a one-byte tag. Tags are never
-//! reused. `tests/golden/` contains an example of every kind, written by the first release.
+//! reused. A record grows by optional fields at its end, and each raises its version. `tests/golden/` contains an example
+//! of every kind, written by the first release.
 
-mod audit;
 mod codec;
-mod commands;
-mod journal;
-mod life_cycle;
-mod records;
+mod pki_types;
 mod rules;
-mod services;
 
 use std::net::IpAddr;
 
-pub(crate) use codec::{Persist, Reader, Writer, documents, persist_enum, persist_struct};
+pub(crate) use certus_derive::Persist;
+use certus_pki::UnixTime;
+pub(crate) use codec::{Persist, Reader, Writer};
 
 use crate::command::{Command, Reply};
 use crate::record::{
@@ -85,17 +83,30 @@ pub enum Malformed {
     },
 }
 
-/// A complete value, prefixed by its kind and version.
+/// A complete value, prefixed by its kind and version. `#[record(…)]` derives it.
 pub(crate) trait Document: Persist {
     /// The tag of the value's kind. Never reused.
     const KIND: u8;
-    /// The newest version. All earlier ones have the same fields, unless the type has its own `decode`.
+    /// The newest version.
     const VERSION: u8 = 1;
+    /// False if [`Document::set_back`] changes nothing.
+    const HAS_EVENTS: bool = false;
 
-    /// Returns the version that this value is written with.
+    /// Returns the version that this value is written with: the oldest that can hold it.
     fn version(&self) -> u8 {
         Self::VERSION
     }
+
+    /// Writes the fields that versions after the first have appended.
+    fn write_appended(&self, _: &mut Writer) {}
+
+    /// Reads the appended fields of a value with this version.
+    fn read_appended(&mut self, _: u8, _: &mut Reader<'_>) -> Result<(), Malformed> {
+        Ok(())
+    }
+
+    /// Moves the times of the events after the given time to that time.
+    fn set_back(&mut self, _: UnixTime) {}
 
     /// Encodes the value.
     fn encode(&self) -> Vec<u8> {
@@ -103,36 +114,69 @@ pub(crate) trait Document: Persist {
         out.byte(Self::KIND);
         out.byte(self.version());
         self.write(&mut out);
+        self.write_appended(&mut out);
         out.into_bytes()
     }
 
     /// Decodes a value; `bytes` must contain nothing else.
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut from = Self::fields(bytes)?;
-        let value = Self::read(&mut from)?;
+        let (version, mut from) = Self::fields(bytes)?;
+        let mut value = Self::read(&mut from)?;
+        value.read_appended(version, &mut from)?;
         from.end()?;
         Ok(value)
     }
 
-    /// Checks the kind and the version of an encoded value, and returns a reader of its fields.
-    fn fields(bytes: &[u8]) -> Result<Reader<'_>, Malformed> {
-        let (version, from) = version_of(bytes, Self::KIND)?;
-        if !(1..=Self::VERSION).contains(&version) {
-            return Err(Malformed::Version { kind: Self::KIND, expected: Self::VERSION, actual: version });
+    /// Checks the kind and the version of an encoded value. Returns that version, and a reader of the fields.
+    fn fields(bytes: &[u8]) -> Result<(u8, Reader<'_>), Malformed> {
+        let mut from = Reader::new(bytes);
+        let kind = from.byte("a kind")?;
+        if kind != Self::KIND {
+            return Err(Malformed::Kind { expected: Self::KIND, actual: kind });
         }
-        Ok(from)
+        match from.byte("a version")? {
+            version if (1..=Self::VERSION).contains(&version) => Ok((version, from)),
+            actual => Err(Malformed::Version { kind, expected: Self::VERSION, actual }),
+        }
     }
 }
 
-/// Checks the kind of an encoded value. Returns its version, and a reader of its fields.
-fn version_of(bytes: &[u8], expected: u8) -> Result<(u8, Reader<'_>), Malformed> {
-    let mut from = Reader::new(bytes);
-    let actual = from.byte("a kind")?;
-    if actual != expected {
-        return Err(Malformed::Kind { expected, actual });
-    }
-    Ok((from.byte("a version")?, from))
+/// A field with the times of events.
+pub(crate) trait Times {
+    /// Moves the times after `to` to that time.
+    fn set_back(&mut self, to: UnixTime);
 }
+
+impl Times for UnixTime {
+    fn set_back(&mut self, to: UnixTime) {
+        *self = to.min(*self);
+    }
+}
+
+impl<T> Times for (UnixTime, T) {
+    fn set_back(&mut self, to: UnixTime) {
+        self.0.set_back(to);
+    }
+}
+
+impl<T: Times> Times for Option<T> {
+    fn set_back(&mut self, to: UnixTime) {
+        self.iter_mut().for_each(|value| value.set_back(to));
+    }
+}
+
+impl<T: Times> Times for Vec<T> {
+    fn set_back(&mut self, to: UnixTime) {
+        self.iter_mut().for_each(|value| value.set_back(to));
+    }
+}
+
+impl Document for Result<Reply, Refusal> {
+    const KIND: u8 = 0x04;
+}
+
+/// The tags of `LifeCycleCommand::SetTimeBack` in a command.
+const SET_TIME_BACK: [u8; 2] = [90, 100];
 
 /// The kind tag of a command that is stored with its requester's IP address.
 const COMMAND_WITH_ADDRESS: u8 = 0x05;
@@ -181,7 +225,7 @@ pub fn sets_time_back(bytes: &[u8]) -> bool {
         }
         Ok::<_, Malformed>([from.byte("a tag")?, from.byte("a tag")?])
     };
-    tags() == Ok(life_cycle::SET_TIME_BACK)
+    tags() == Ok(SET_TIME_BACK)
 }
 
 macro_rules! public {

@@ -15,12 +15,11 @@ use certus_pki::{CertId, Grant, LeafPlan, NodeId, PublicKey, Role, San, SpiffeId
 
 use crate::command::{IssueDecision, JoinRequest, RenewRequest};
 use crate::limits::CERTS_PER_NODE_MAX;
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::{Block, BlockTarget, CertRecord, ClusterState, NodeRecord, NodeState, TokenRecord};
 use crate::refusal::{Refusal, RenewalDenied, RuleRefusal, ServiceRefusal};
-use crate::store::{StoreError, Table, View};
-use crate::tables::{get, get_required, key};
+use crate::store::{StoreError, View};
+use crate::tables::nodes::{CERTS, CERTS_BY_KEY, REVOKED_KEY};
 
 pub(crate) use blocks::{TokenUsers, ends_block};
 
@@ -235,7 +234,7 @@ fn renew_with_proof(
     if from.not_after < at && node.identity.role == Role::Worker {
         check_approved(view, cluster)?;
     }
-    let newest: CertRecord = get_required(view, Table::Certs, &key::cert(&node.newest))?;
+    let newest = CERTS.at(node.newest).required(view)?;
     if from.cert != node.newest && node.previous != Some(from.cert) {
         return Err(deny(RenewalDenied::OutdatedCert { newest_at: newest.issued_at }).into());
     }
@@ -274,8 +273,8 @@ fn check_expired_is_newest(
     if *from == node.newest || node.identity.role != Role::Worker {
         return Ok(());
     }
-    let from: CertRecord = get_required(view, Table::Certs, &key::cert(from))?;
-    let newest: CertRecord = get_required(view, Table::Certs, &key::cert(&node.newest))?;
+    let from = CERTS.at(from).required(view)?;
+    let newest = CERTS.at(node.newest).required(view)?;
     if from.not_after < at && newest.is_live(at) && !read::is_from_future(&newest.der, at) {
         let why = RenewalDenied::OutdatedCert { newest_at: newest.issued_at };
         return Err(Refusal::RenewalRefused { node: node.identity.clone(), why }.into());
@@ -306,8 +305,8 @@ fn issued_before(
     node: &SpiffeId,
     request: &JoinRequest,
 ) -> Result<Option<CertRecord>, StoreError> {
-    let row = key::by_key(&request.secret_hash, &request.public_key.hash());
-    let Some(id) = get(view, Table::ByKey, &row)? else { return Ok(None) };
+    let row = CERTS_BY_KEY.at((request.secret_hash, request.public_key.hash()));
+    let Some(id) = row.get(view)? else { return Ok(None) };
     Ok(read::cert(view, &id)?.filter(|record| {
         record.node == *node && record.is_live(at) && !read::is_from_future(&record.der, at)
     }))
@@ -344,7 +343,7 @@ fn check_replacement(
     is_outdated: bool,
     key: &PublicKey,
 ) -> Result<(), Abort> {
-    let newest: CertRecord = get_required(view, Table::Certs, &key::cert(&holder.newest))?;
+    let newest = CERTS.at(holder.newest).required(view)?;
     let node = holder.identity.clone();
     if is_outdated || !token.replace || token.id.as_ref() != Some(&node.id) {
         return Err(Refusal::IdInUse { node, since: holder.admitted_at, key: newest.key_hash }.into());
@@ -357,8 +356,8 @@ fn check_replacement(
 
 /// Checks that `key` is not revoked. A revoked key is refused under every id.
 fn check_key_not_revoked(view: &dyn View, node: &SpiffeId, key: &PublicKey) -> Result<(), Abort> {
-    let Some(id) = get::<CertId>(view, Table::ByKey, &key::revoked_key(&key.hash()))? else { return Ok(()) };
-    let record: CertRecord = get_required(view, Table::Certs, &key::cert(&id))?;
+    let Some(id) = CERTS_BY_KEY.at((REVOKED_KEY, key.hash())).get(view)? else { return Ok(()) };
+    let record = CERTS.at(&id).required(view)?;
     match record.revoked {
         Some((at, reason)) => {
             Err(Refusal::RenewalRefused { node: node.clone(), why: RenewalDenied::KeyRevoked { at, reason } }

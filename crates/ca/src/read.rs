@@ -89,33 +89,35 @@ pub use service::{
     service_issuers, service_successor, service_token, service_tokens, token_names, token_options,
 };
 
-use std::ops::Bound;
-
 use certus_pki::{
     Bundle, CertId, Change, Delta, Epoch, Feature, IssuerRef, Lifetime, PublicUrl, Revocation, Role, Root,
     Sha256, SpiffeId, TokenId, TrustedRoots, UnixTime,
 };
 
 use crate::format::Document;
-use crate::limits::CHUNK;
-use crate::record::meta::{ClusterConstants, Counters, FeaturesInUse};
+use crate::record::meta::{Counters, FeaturesInUse};
 use crate::record::{
     AuditRecord, CertRecord, ClusterState, Compromise, IssuerRecord, ManagerRecord, NodeRecord, Policy,
-    PublicUrls, RootPlace, RootRecord, RootRotation, Since, TokenRecord, Webhook,
+    PublicUrls, RootRecord, RootRotation, TokenRecord, Webhook,
 };
 use crate::store::{StoreError, Table, View};
-use crate::tables::{
-    META_CONSTANTS, META_COUNTERS, META_FEATURES, META_LAST_BACKUP, META_LIFE_CYCLE, META_POLICY,
-    META_PUBLIC_URLS, META_RESUMED, META_REVOCATION, META_ROOT_ROTATION, META_WEBHOOK, decode, get,
-    get_required, key, walk, walk_meta,
+use crate::tables::cluster::{
+    AUDIT, CHANGES, CONSTANTS, COUNTERS, FEATURES, LAST_BACKUP, LIFE_CYCLE, PUBLIC_URLS, RESUMED,
 };
+use crate::tables::issuers::ISSUERS;
+use crate::tables::managers::{COMPROMISES, MANAGERS};
+use crate::tables::nodes::{CERTS, CERTS_BY_NODE, FORGOTTEN, NODES, REVOKED, REVOKED_BY_EXPIRY};
+use crate::tables::roots::{ROOT_PLACES, ROOT_ROTATION, ROOTS};
+use crate::tables::settings::{POLICY, WEBHOOK};
+use crate::tables::tokens::TOKENS;
+use crate::tables::{Nul, Rows, decode};
 
 /// Returns the cluster; `None` before it is initialised.
 pub fn cluster(view: &dyn View) -> Result<Option<ClusterState>, StoreError> {
-    let Some(constants) = get::<ClusterConstants>(view, Table::Meta, META_CONSTANTS)? else {
+    let Some(constants) = CONSTANTS.get(view)? else {
         return Ok(None);
     };
-    let counters: Counters = get_required(view, Table::Meta, META_COUNTERS)?;
+    let counters: Counters = COUNTERS.required(view)?;
     Ok(Some(ClusterState {
         name: constants.name,
         settings: constants.settings,
@@ -123,7 +125,7 @@ pub fn cluster(view: &dyn View) -> Result<Option<ClusterState>, StoreError> {
         founded_at: constants.founded_at,
         epoch: counters.epoch,
         last_at: counters.last_at,
-        life_cycle: get(view, Table::Meta, META_LIFE_CYCLE)?,
+        life_cycle: LIFE_CYCLE.get(view)?,
     }))
 }
 
@@ -133,12 +135,12 @@ pub fn public_url(view: &dyn View) -> Result<Option<PublicUrl>, StoreError> {
 }
 
 fn public_urls(view: &dyn View) -> Result<PublicUrls, StoreError> {
-    Ok(get(view, Table::Meta, META_PUBLIC_URLS)?.unwrap_or_default())
+    Ok(PUBLIC_URLS.get(view)?.unwrap_or_default())
 }
 
 /// Returns the current epoch; zero before the cluster is initialised.
 pub fn epoch(view: &dyn View) -> Result<Epoch, StoreError> {
-    let counters = get::<Counters>(view, Table::Meta, META_COUNTERS)?;
+    let counters = COUNTERS.get(view)?;
     Ok(counters.map_or_else(Epoch::default, |counters| counters.epoch))
 }
 
@@ -149,7 +151,7 @@ pub fn revision(view: &dyn View) -> Result<u64, StoreError> {
 
 /// Returns the names of the features in use; every manager supports them.
 pub fn features(view: &dyn View) -> Result<Vec<String>, StoreError> {
-    let in_use = get::<FeaturesInUse>(view, Table::Meta, META_FEATURES)?;
+    let in_use = FEATURES.get(view)?;
     Ok(in_use.map(|in_use| in_use.names).unwrap_or_default())
 }
 
@@ -158,29 +160,28 @@ pub const NEWEST_STORE_FORMAT: u64 = FeaturesInUse::VERSION as u64 + 1;
 
 /// Returns the format that a store with this row needs, if the row enables a feature that older versions must not meet.
 pub fn store_format(table: Table, key: &[u8], value: &[u8]) -> Option<u64> {
-    let row =
-        (table == Table::Meta && key == META_FEATURES).then(|| decode::<FeaturesInUse>(table, value))?;
+    let row = FEATURES.is(table, key).then(|| decode::<FeaturesInUse>(table, value))?;
     Some(row.ok()?.version()).filter(|version| *version > 1).map(|version| u64::from(version) + 1)
 }
 
 /// Returns the time of the last backup, if one is on record.
 pub fn last_backup(view: &dyn View) -> Result<Option<UnixTime>, StoreError> {
-    Ok(get::<Since>(view, Table::Meta, META_LAST_BACKUP)?.map(|since| since.at))
+    Ok(LAST_BACKUP.get(view)?.map(|since| since.at))
 }
 
 /// Returns the webhook for alarms, if one is set.
 pub fn webhook(view: &dyn View) -> Result<Option<Webhook>, StoreError> {
-    get(view, Table::Meta, META_WEBHOOK)
+    WEBHOOK.get(view)
 }
 
 /// Returns the URI of the PKCS#11 token to which the key of `root` was taken offline.
 pub fn root_place(view: &dyn View, root: &Sha256) -> Result<Option<String>, StoreError> {
-    Ok(get::<RootPlace>(view, Table::Meta, &key::root_place(root))?.map(|place| place.uri))
+    Ok(ROOT_PLACES.at(root).get(view)?.map(|place| place.uri))
 }
 
 /// Returns the cluster's policy.
 pub fn policy(view: &dyn View) -> Result<Policy, StoreError> {
-    Ok(get(view, Table::Meta, META_POLICY)?.unwrap_or_default())
+    Ok(POLICY.get(view)?.unwrap_or_default())
 }
 
 /// Returns how long after its expiry a certificate of this role can still be renewed; `None` without a limit.
@@ -195,7 +196,7 @@ pub fn recovery_window(view: &dyn View, role: Role) -> Result<Option<Lifetime>, 
 
 /// Returns true if the log may contain entries that need `feature`.
 pub fn uses(view: &dyn View, feature: Feature) -> Result<bool, StoreError> {
-    let Some(row) = view.get(Table::Meta, META_FEATURES)? else { return Ok(false) };
+    let Some(row) = view.get(FEATURES.table, &FEATURES.key)? else { return Ok(false) };
     FeaturesInUse::has(&row, feature.name())
         .map_err(|error| StoreError { table: Table::Meta, what: error.to_string() })
 }
@@ -232,22 +233,16 @@ pub(crate) fn revocations_from(
     cluster: &ClusterState,
     from: UnixTime,
 ) -> Result<Vec<Revocation>, StoreError> {
-    let mut revoked = Vec::new();
-    let add = |(_, value): crate::store::Row| {
-        let revocation = decode::<Revocation>(Table::Revoked, &value)?;
-        revoked.extend((revocation.not_after >= from).then_some(revocation));
-        Ok(true)
+    let span = match replay::has_life_cycle(cluster) {
+        true => REVOKED_BY_EXPIRY.span().since(from),
+        false => REVOKED.span(),
     };
-    match replay::has_life_cycle(cluster) {
-        true => walk_meta(view, META_REVOCATION, &key::time(from), add)?,
-        false => walk(view, Table::Revoked, Bound::Unbounded, Bound::Unbounded, CHUNK, add)?,
-    }
-    Ok(revoked)
+    span.filter(view, |revocation| revocation.not_after >= from)
 }
 
 /// Returns the response to the compromise of the manager `node`, unless it was admitted again since.
 pub fn compromise(view: &dyn View, node: &SpiffeId) -> Result<Option<Compromise>, StoreError> {
-    get(view, Table::Meta, &key::compromise(node))
+    COMPROMISES.at(node).get(view)
 }
 
 /// Returns the roots that nodes trust.
@@ -285,9 +280,9 @@ pub fn deltas_since(view: &dyn View, since: Epoch, limit: usize) -> Result<Delta
     if since.generation != now.generation {
         return Ok(Deltas::TooOld);
     }
-    let from = key::number(since.revision + 1);
+
     let limit = limit.clamp(1, crate::limits::PAGE_MAX);
-    let rows = view.scan(Table::Changes, Bound::Included(&from), Bound::Unbounded, limit)?;
+    let rows = CHANGES.span().since(since.revision + 1).scan(view, None, limit)?;
     let deltas = rows.iter().map(|(_, value)| decode::<Delta>(Table::Changes, value));
     let deltas: Vec<Delta> = deltas.collect::<Result<_, _>>()?;
     let Some(first) = deltas.first() else { return Ok(Deltas::TooOld) };
@@ -312,7 +307,7 @@ pub fn roots_changed_since(view: &dyn View, since: Epoch) -> Result<bool, StoreE
 
 /// Returns the counters before the gap that ends at `revision`; `None` if there is no gap.
 fn gap_before(view: &dyn View, revision: u64) -> Result<Option<Counters>, StoreError> {
-    get(view, Table::Meta, &key::resumed(revision))
+    RESUMED.at(revision).get(view)
 }
 
 /// The state of a single manager's data after an older copy was restored.
@@ -334,41 +329,37 @@ pub fn restored_copy(view: &dyn View, reported: Epoch) -> Result<Option<Restored
     if reported.generation != cluster.epoch.generation {
         return Ok(None);
     }
-    let from = key::resumed(reported.revision);
-    let to = key::after_prefix(META_RESUMED);
-    let rows = view.scan(Table::Meta, Bound::Excluded(&from), Bound::Excluded(&to), 1)?;
-    let Some((_, value)) = rows.first() else { return Ok(None) };
-    let before: Counters = decode(Table::Meta, value)?;
+    let Some(before) = RESUMED.span().since(reported.revision + 1).first(view)? else { return Ok(None) };
     let lost = before.epoch.generation == reported.generation && before.epoch < reported;
     Ok(lost.then_some(RestoredCopy { known: before.epoch, until: before.last_at }))
 }
 
 /// Returns the node with this identity.
 pub fn node(view: &dyn View, identity: &SpiffeId) -> Result<Option<NodeRecord>, StoreError> {
-    let record = get::<NodeRecord>(view, Table::Nodes, &key::node(identity))?;
+    let record = NODES.at(identity).get(view)?;
     // The key does not contain the cluster's name.
     Ok(record.filter(|record| record.identity == *identity))
 }
 
 /// Returns the certificate with this issuer and serial.
 pub fn cert(view: &dyn View, id: &CertId) -> Result<Option<CertRecord>, StoreError> {
-    get(view, Table::Certs, &key::cert(id))
+    CERTS.at(id).get(view)
 }
 
 /// Returns the revocation of a certificate, also of one that is on no record.
 pub fn revocation(view: &dyn View, cert: &CertId) -> Result<Option<Revocation>, StoreError> {
-    get(view, Table::Revoked, &key::cert(cert))
+    REVOKED.at(cert).get(view)
 }
 
 /// Returns true if the managers removed the node by themselves: [`Policy::forget_after`].
 pub fn is_forgotten(view: &dyn View, identity: &SpiffeId) -> Result<bool, StoreError> {
-    Ok(view.get(Table::Meta, &key::forgotten(identity))?.is_some())
+    Ok(FORGOTTEN.at(identity).exists(view)?)
 }
 
 /// Returns a node's newest certificate.
 pub fn latest_cert(view: &dyn View, identity: &SpiffeId) -> Result<Option<CertRecord>, StoreError> {
     match node(view, identity)? {
-        Some(record) => get_required(view, Table::Certs, &key::cert(&record.newest)).map(Some),
+        Some(record) => CERTS.at(record.newest).required(view).map(Some),
         None => Ok(None),
     }
 }
@@ -385,22 +376,22 @@ pub fn last_certs(view: &dyn View, node: &NodeRecord) -> Result<Vec<CertRecord>,
 
 /// Returns the token with this public id.
 pub fn token(view: &dyn View, id: &TokenId) -> Result<Option<TokenRecord>, StoreError> {
-    get(view, Table::Tokens, &key::token(id))
+    TOKENS.at(id).get(view)
 }
 
 /// Returns the issuer with this key.
 pub fn issuer(view: &dyn View, key_hash: &Sha256) -> Result<Option<IssuerRecord>, StoreError> {
-    get(view, Table::Issuers, key_hash.as_bytes())
+    ISSUERS.at(key_hash).get(view)
 }
 
 /// Returns all issuers, also former ones, by key.
 pub fn issuers(view: &dyn View) -> Result<Vec<IssuerRecord>, StoreError> {
-    all(view, Table::Issuers)
+    ISSUERS.span().all(view)
 }
 
 /// Returns all managers, also removed ones, by member number.
 pub fn managers(view: &dyn View) -> Result<Vec<ManagerRecord>, StoreError> {
-    all(view, Table::Managers)
+    MANAGERS.span().all(view)
 }
 
 /// Returns the current manager record of a node.
@@ -411,7 +402,7 @@ pub fn manager(view: &dyn View, node: &SpiffeId) -> Result<Option<ManagerRecord>
 
 /// Returns all roots, also former ones, by key.
 pub fn roots(view: &dyn View) -> Result<Vec<RootRecord>, StoreError> {
-    all(view, Table::Roots)
+    ROOTS.span().all(view)
 }
 
 /// Returns the root that signs issuers, and that new tokens pin; none before the cluster is initialised.
@@ -424,28 +415,28 @@ pub fn signing_root(view: &dyn View) -> Result<Option<RootRecord>, StoreError> {
 
 /// Returns the last replacement of the root, if there was one.
 pub fn root_rotation(view: &dyn View) -> Result<Option<RootRotation>, StoreError> {
-    get(view, Table::Meta, META_ROOT_ROTATION)
+    ROOT_ROTATION.get(view)
 }
 
 /// Returns the root with this key.
 pub fn root(view: &dyn View, key_hash: &Sha256) -> Result<Option<RootRecord>, StoreError> {
-    get(view, Table::Roots, key_hash.as_bytes())
+    ROOTS.at(key_hash).get(view)
 }
 
 /// Returns a hash over every row of every table: equal logs give equal hashes (I2).
 pub fn state_hash(view: &dyn View) -> Result<Sha256, StoreError> {
     let mut hash = Sha256::of(b"certus state 1");
     for table in Table::ALL {
-        walk(view, table, Bound::Unbounded, Bound::Unbounded, CHUNK, |(key, value)| {
+        for row in Rows::<(), ()>::new(table, "").span().encoded(view) {
+            let (row, value) = row?;
             let name = table.name().as_bytes();
             let mut bytes = hash.as_bytes().to_vec();
-            for part in [name, &key, &value] {
+            for part in [name, &row.key, &value] {
                 bytes.extend_from_slice(&(part.len() as u64).to_be_bytes());
                 bytes.extend_from_slice(part);
             }
             hash = Sha256::of(&bytes);
-            Ok(true)
-        })?;
+        }
     }
     Ok(hash)
 }
@@ -458,40 +449,26 @@ pub fn live_certs(view: &dyn View, identity: &SpiffeId, at: UnixTime) -> Result<
         false => cluster.lifetime_of(identity.role),
     };
     let since = at.minus(lifetime).minus(crate::limits::PLAN_TOLERANCE);
-    let from = key::by_node_from(identity, since);
-    let to = key::after_prefix(&key::by_node_prefix(identity));
     let mut live = Vec::new();
-    walk(view, Table::ByNode, Bound::Included(&from), Bound::Excluded(&to), CHUNK, |(row, _)| {
-        let id = key::cert_at_end(Table::ByNode, &row)?;
-        let record: CertRecord = get_required(view, Table::Certs, &key::cert(&id))?;
+    for row in CERTS_BY_NODE.under(Nul(identity)).since(since).keys(view) {
+        let record = CERTS.at(row?.cert()?).required(view)?;
         live.extend(record.is_live(at).then_some(record));
-        Ok(true)
-    })?;
+    }
     Ok(live)
 }
 
 /// Calls `each` for every change in the audit log, oldest first, with its time as later corrections have left it.
 pub(crate) fn each_change(view: &dyn View, mut each: impl FnMut(AuditRecord)) -> Result<(), StoreError> {
     let corrections = clock::time_corrections(view)?;
-    walk(view, Table::Audit, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
-        let record: AuditRecord = decode(Table::Audit, &value)?;
+    for record in AUDIT.span().values(view) {
+        let record = record?;
         if record.refused.is_none() {
             let later = corrections.iter().filter(|correction| correction.audit > record.number);
             let at = later.fold(record.at, |at, correction| at.min(correction.to));
             each(AuditRecord { at, ..record });
         }
-        Ok(true)
-    })
-}
-
-/// Reads all rows of a small table.
-fn all<T: Document>(view: &dyn View, table: Table) -> Result<Vec<T>, StoreError> {
-    let mut found = Vec::new();
-    walk(view, table, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
-        found.push(decode(table, &value)?);
-        Ok(true)
-    })?;
-    Ok(found)
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use certus_pki::{
 };
 
 use crate::command::Settings;
+use crate::format::{Persist, Times};
 
 mod admission;
 mod adopted;
@@ -37,7 +38,7 @@ pub use journal::{
     Witness,
 };
 pub(crate) use journal::{JournalHead, LastCommitted, RevokedHolders};
-pub(crate) use life_cycle::{ChainRoot, IssuerEnd, Origin, SharedKey, Since, TimeCorrection};
+pub(crate) use life_cycle::{ChainRoot, IssuerEnd, Origin, SharedKey, Since, TimeCorrection, Until};
 pub use life_cycle::{
     Compromise, IssuerCert, LifeCycleEvent, LifeCycleState, RootPlace, Selection, Terms, Webhook,
 };
@@ -88,7 +89,8 @@ pub struct ClusterState {
 }
 
 /// The base URLs at which the cluster publishes what other programs need to check its certificates.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Persist)]
+#[record(kind = 0x24)]
 pub struct PublicUrls {
     /// The address in certificates that are signed now.
     pub current: Option<PublicUrl>,
@@ -104,7 +106,8 @@ impl PublicUrls {
 }
 
 /// A node: its identity, its grant, and the certificates with which it may renew.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x11, events(state, admitted_at, window_from))]
 pub struct NodeRecord {
     /// The node's identity.
     pub identity: SpiffeId,
@@ -131,21 +134,31 @@ pub struct NodeRecord {
 }
 
 /// The state of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum NodeState {
     /// The node belongs to the cluster.
-    Active,
+    Active = 1,
     /// The node was revoked.
     Revoked {
         /// The time of the revocation.
         at: UnixTime,
         /// The reason.
         reason: Reason,
-    },
+    } = 2,
+}
+
+impl Times for NodeState {
+    fn set_back(&mut self, to: UnixTime) {
+        if let NodeState::Revoked { at, .. } = self {
+            at.set_back(to);
+        }
+    }
 }
 
 /// An issued certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x12, events(issued_at, revoked), fixed(not_after, renew_by))]
 pub struct CertRecord {
     /// The certificate's issuer and serial.
     pub cert: CertId,
@@ -188,20 +201,21 @@ impl CertRecord {
 }
 
 /// The reason why a certificate was issued.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 pub enum IssueReason {
     /// The cluster was initialised.
-    Initialised,
+    Initialised = 1,
     /// A join.
-    Joined,
+    Joined = 2,
     /// A renewal.
-    Renewed,
+    Renewed = 3,
     /// Unknown: the certificate was seen and revoked after a restore, and its content is not on record.
-    Unrecorded,
+    Unrecorded = 50,
 }
 
 /// A token. Only the hash of its secret is stored.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x13, events(created_at, revoked_at), fixed(expires_at))]
 pub struct TokenRecord {
     /// The token's public id.
     pub token: TokenId,
@@ -251,7 +265,8 @@ impl TokenRecord {
 }
 
 /// A manager: its member number and its issuers. Its node record says whether it is active.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x1c, events(joined_at, removed_at))]
 pub struct ManagerRecord {
     /// The manager's member number. Never reused, not even for the same manager with an empty log.
     pub member: u64,
@@ -270,7 +285,8 @@ pub struct ManagerRecord {
 }
 
 /// An issuer of leaf certificates.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x14, events(added_at), fixed(not_after))]
 pub struct IssuerRecord {
     /// The SHA-256 of the key's SubjectPublicKeyInfo.
     pub key_hash: Sha256,
@@ -287,7 +303,8 @@ pub struct IssuerRecord {
 }
 
 /// A root.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x15, fixed(not_after))]
 pub struct RootRecord {
     /// The SHA-256 of the key's SubjectPublicKeyInfo, which tokens pin.
     pub key_hash: Sha256,
@@ -302,7 +319,8 @@ pub struct RootRecord {
 }
 
 /// The last replacement of the root. A cluster that never replaced its root has no such record.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x20, events(began_at), fixed(finish_at))]
 pub struct RootRotation {
     /// The root that signs issuers.
     pub signing: Sha256,
@@ -324,7 +342,8 @@ pub struct RootRotation {
 }
 
 /// The settings that operators can change while a cluster runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x23)]
 pub struct Policy {
     /// The period after its expiry in which a worker's certificate can still be renewed.
     pub recover_within: Lifetime,
@@ -349,7 +368,8 @@ pub struct DueNode {
 }
 
 /// An authenticated change of the state, or a refused attempt.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x16, fixed(at), appended(from))]
 pub struct AuditRecord {
     /// The record's number; the first is 1.
     pub number: u64,
@@ -359,17 +379,18 @@ pub struct AuditRecord {
     pub previous: Sha256,
     /// The requesting identity; `None` if a token authorised the request.
     pub by: Option<SpiffeId>,
-    /// The address from which it was requested; `None` if a manager acted by itself, and in records of older
-    /// versions.
-    pub from: Option<IpAddr>,
     /// The change or the attempt.
     pub event: Event,
     /// The error code if it was refused.
     pub refused: Option<ErrorCode>,
+    /// The address from which it was requested; `None` if a manager acted by itself, and in records of older
+    /// versions.
+    pub from: Option<IpAddr>,
 }
 
 /// The subject of an audit record.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum Event {
     /// The cluster was initialised.
     Initialised {
@@ -377,7 +398,7 @@ pub enum Event {
         cluster: ClusterName,
         /// The key of the cluster's root.
         root: Sha256,
-    },
+    } = 1,
     /// A token was created.
     TokenCreated {
         /// The token.
@@ -390,12 +411,12 @@ pub enum Event {
         grant: Grant,
         /// The number of uses that the token allows.
         uses: u32,
-    },
+    } = 2,
     /// A token was revoked.
     TokenRevoked {
         /// The token.
         token: TokenId,
-    },
+    } = 3,
     /// A node joined.
     Joined {
         /// The node.
@@ -406,79 +427,79 @@ pub enum Event {
         cert: CertId,
         /// The number of revoked certificates of the replaced node.
         replaced: u32,
-    },
+    } = 4,
     /// A node renewed.
     Renewed {
         /// The certificate with which the node renewed.
         from: CertId,
         /// The new certificate; `None` if the renewal was refused.
         cert: Option<CertId>,
-    },
+    } = 5,
     /// A node was revoked.
     NodeRevoked {
         /// The node.
         node: SpiffeId,
         /// The reason.
         reason: Reason,
-    },
+    } = 6,
     /// A certificate was revoked.
     CertRevoked {
         /// The certificate.
         cert: CertId,
         /// The reason.
         reason: Reason,
-    },
+    } = 7,
     /// A manager got its member number and its issuer.
     ManagerRegistered {
         /// The node.
         node: SpiffeId,
         /// The manager's member number; zero if it was refused.
         member: u64,
-    },
+    } = 10,
     /// A manager set its address.
     ManagerAddressSet {
         /// The manager.
         node: SpiffeId,
-    },
+    } = 11,
     /// A learner is to become a voter.
     ManagerPromoted {
         /// The manager.
         node: SpiffeId,
-    },
+    } = 12,
     /// A manager was removed.
     ManagerRemoved {
         /// The manager.
         node: SpiffeId,
         /// True if the manager's keys may have leaked.
         compromised: bool,
-    },
+    } = 13,
     /// The issuers of a removed manager were distrusted.
     IssuersDistrusted {
         /// The manager's former member number.
         member: u64,
-    },
+    } = 14,
     /// A node got a directive.
     Directed {
         /// The node.
         node: SpiffeId,
         /// The directive.
         directive: Directive,
-    },
+    } = 8,
     /// An issuer was added.
     IssuerAdded {
         /// SHA-256 of its certificate.
         fingerprint: Sha256,
-    },
+    } = 9,
     /// The root's key was taken offline.
     RootTakenOffline {
         /// The root's key.
         root: Sha256,
-    },
+    } = 30,
     /// The root's key was brought back.
     RootBroughtOnline {
         /// The root's key.
         root: Sha256,
-    },
+    } = 31,
     /// A new root signs.
     RootReplaced {
         /// The former root's key.
@@ -487,36 +508,36 @@ pub enum Event {
         to: Sha256,
         /// True if the former root was compromised, and is no longer trusted.
         compromised: bool,
-    },
+    } = 40,
     /// The former root is no longer trusted.
     RootRotationFinished {
         /// The root that signs.
         root: Sha256,
-    },
+    } = 41,
     /// The former root signs again.
     RootRotationUndone {
         /// The root that is no longer trusted.
         root: Sha256,
-    },
+    } = 42,
     /// Certificates of a CA outside the cluster are accepted.
     CaAdopted {
         /// The adopted CA's root's key.
         root: Sha256,
         /// The number of its certificates on record.
         certs: u64,
-    },
+    } = 45,
     /// The cluster publishes the CRL of an adopted CA.
     AdoptedListPublished {
         /// The CA's key.
         ca: Sha256,
         /// True if the cluster has that key.
         has_key: bool,
-    },
+    } = 44,
     /// Certificates of the adopted CA are no longer accepted.
     AdoptedCaDistrusted {
         /// The adopted CA's root's key; `None` if there was none.
         root: Option<Sha256>,
-    },
+    } = 46,
     /// A worker renewed with an expired certificate.
     RenewedAfterExpiry {
         /// The expired certificate.
@@ -525,26 +546,26 @@ pub enum Event {
         cert: CertId,
         /// The time at which the old certificate expired.
         expired_at: UnixTime,
-    },
+    } = 47,
     /// The cluster's policy was changed.
     PolicyChanged {
         /// See [`Policy::recover_within`].
         recover_within: Lifetime,
         /// See [`Policy::forget_after`].
         forget_after: Option<Lifetime>,
-    },
+    } = 48,
     /// The cluster publishes its revocation lists elsewhere.
     PublicUrlChanged {
         /// The address in later certificates; `None` if they have none.
         url: Option<PublicUrl>,
-    },
+    } = 54,
     /// An operator's grant was changed.
     GrantChanged {
         /// The operator.
         node: SpiffeId,
         /// The operator's new grant.
         grant: Grant,
-    },
+    } = 49,
     /// The cluster was restored from a backup.
     Restored {
         /// The time at which the backup was made.
@@ -555,26 +576,26 @@ pub enum Event {
         to: Epoch,
         /// The number of revoked tokens.
         tokens: u64,
-    },
+    } = 50,
     /// The cluster was recovered from one manager.
     Recovered {
         /// The last epoch of that manager.
         from: Epoch,
         /// The first epoch afterwards.
         to: Epoch,
-    },
+    } = 51,
     /// A feature is in use from now on.
     FeatureUsed {
         /// The feature's name.
         feature: String,
-    },
+    } = 60,
     /// A single manager was started.
     Resumed {
         /// The manager's last epoch.
         from: Epoch,
         /// The epoch at which it continues.
         to: Epoch,
-    },
+    } = 53,
     /// An unknown certificate was revoked.
     UnrecordedRevoked {
         /// The certificate.
@@ -583,9 +604,9 @@ pub enum Event {
         node: SpiffeId,
         /// The reason.
         reason: Reason,
-    },
+    } = 52,
     /// A change concerning services.
-    Service(ServiceEvent),
+    Service(ServiceEvent) = 80,
     /// An event that needs the feature `life-cycle`.
-    LifeCycle(LifeCycleEvent),
+    LifeCycle(LifeCycleEvent) = 90,
 }

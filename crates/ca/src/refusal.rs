@@ -9,6 +9,8 @@ use certus_pki::{
     TokenId, UnixTime, error_code,
 };
 
+use crate::format::Persist;
+
 mod rule;
 mod service;
 
@@ -16,14 +18,16 @@ pub use rule::RuleRefusal;
 pub use service::ServiceRefusal;
 
 /// The reason why a command was refused. Exhaustive on purpose: refusals are sent between managers.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Persist)]
+#[record(kind = 0x03)]
+#[repr(u8)]
 pub enum Refusal {
     /// The token does not exist.
     #[error("the cluster has no token {token}")]
     UnknownToken {
         /// The token's public id.
         token: TokenId,
-    },
+    } = 1,
     /// The token has expired.
     #[error("the token expired {}", .expired_at.relative_to(*.now))]
     TokenExpired {
@@ -39,7 +43,7 @@ pub enum Refusal {
         role: Role,
         /// The requested id.
         id: NodeId,
-    },
+    } = 2,
     /// The token has no uses left.
     #[error("the token was already used {}", times(*.uses))]
     TokenUsedUp {
@@ -49,7 +53,7 @@ pub enum Refusal {
         role: Role,
         /// The requested id.
         id: NodeId,
-    },
+    } = 3,
     /// The token was revoked.
     #[error("the token was revoked")]
     TokenRevoked {
@@ -57,7 +61,7 @@ pub enum Refusal {
         token: TokenId,
         /// The time of the revocation.
         at: UnixTime,
-    },
+    } = 4,
     /// The token is for another role.
     #[error("the token is for a {expected}, not a {actual}")]
     TokenWrongRole {
@@ -65,7 +69,7 @@ pub enum Refusal {
         expected: Role,
         /// The requested role.
         actual: Role,
-    },
+    } = 5,
     /// The token is for another id.
     #[error("the token is for {expected} only")]
     TokenWrongId {
@@ -73,7 +77,7 @@ pub enum Refusal {
         expected: NodeId,
         /// The requested id.
         actual: NodeId,
-    },
+    } = 6,
     /// A node with this id and another key exists.
     #[error("the id {} belongs to another key", .node.id)]
     IdInUse {
@@ -83,10 +87,10 @@ pub enum Refusal {
         since: UnixTime,
         /// The node's newest key.
         key: Sha256,
-    },
+    } = 7,
     /// The cluster is not initialised.
     #[error("the cluster is not initialised yet")]
-    NotInitialised,
+    NotInitialised = 8,
     /// The cluster is already initialised.
     #[error("the cluster {cluster} is already initialised")]
     AlreadyInitialised {
@@ -94,19 +98,19 @@ pub enum Refusal {
         cluster: ClusterName,
         /// The time at which the cluster was initialised.
         at: UnixTime,
-    },
+    } = 9,
     /// The node does not exist.
     #[error("the cluster has no node {node}")]
     UnknownNode {
         /// The requested node.
         node: SpiffeId,
-    },
+    } = 10,
     /// The certificate does not exist.
     #[error("the cluster has issued no certificate {}", .cert.serial)]
     UnknownCertificate {
         /// The requested certificate.
         cert: CertId,
-    },
+    } = 11,
     /// The node must not renew.
     #[error("{node} may not renew: {why}")]
     RenewalRefused {
@@ -114,7 +118,7 @@ pub enum Refusal {
         node: SpiffeId,
         /// The reason.
         why: RenewalDenied,
-    },
+    } = 12,
     /// The issuers' lifetime is too short for that of the leaf certificates.
     #[error(
         "an intermediate CA must live {ISSUER_OVER_LEAF} times as long as the certificates that it signs"
@@ -124,7 +128,7 @@ pub enum Refusal {
         issuer_lifetime: Lifetime,
         /// The leaves' lifetime.
         leaf_lifetime: Lifetime,
-    },
+    } = 13,
     /// The certificate would outlive its signer.
     #[error("the {signer} expires before the certificate that it signs")]
     SignerExpiresFirst {
@@ -134,19 +138,19 @@ pub enum Refusal {
         signer_ends: UnixTime,
         /// The end of the certificate's validity.
         signed_ends: UnixTime,
-    },
+    } = 14,
     /// The issuer is not an active issuer of the cluster.
     #[error("the certificate was not signed by an active intermediate CA of the cluster")]
     IssuerNotActive {
         /// The key identifier in the certificate, in hexadecimal digits.
         actual: String,
-    },
+    } = 15,
     /// The pinned root is not an active root of the cluster.
     #[error("a token can only contain the fingerprint of an active root")]
     RootNotActive {
         /// The pinned key.
         actual: Sha256,
-    },
+    } = 16,
     /// A signed certificate differs from its plan.
     #[error("the {what} differs from the plan")]
     PlanMismatch {
@@ -156,7 +160,7 @@ pub enum Refusal {
         expected: String,
         /// The actual value.
         actual: String,
-    },
+    } = 17,
     /// The plan is too old or too new.
     #[error("the certificate was planned too long before or after its log entry")]
     StalePlan {
@@ -164,13 +168,13 @@ pub enum Refusal {
         planned_at: UnixTime,
         /// The time of the log entry.
         at: UnixTime,
-    },
+    } = 18,
     /// The serial number is already in use.
     #[error("the serial number {} is already in use", .cert.serial)]
     SerialInUse {
         /// The certificate with this serial number.
         cert: CertId,
-    },
+    } = 19,
     /// The object was already revoked.
     #[error("{what} was already revoked ({reason})")]
     AlreadyRevoked {
@@ -180,7 +184,7 @@ pub enum Refusal {
         since: UnixTime,
         /// The reason.
         reason: Reason,
-    },
+    } = 20,
     /// The request exceeds a limit.
     #[error("{what} is out of bounds: {actual}")]
     OutOfBounds {
@@ -190,13 +194,13 @@ pub enum Refusal {
         allowed: String,
         /// The actual value.
         actual: String,
-    },
+    } = 21,
     /// The object already exists.
     #[error("{what} already exists")]
     AlreadyExists {
         /// The object.
         what: String,
-    },
+    } = 22,
     /// The identity has no permission.
     #[error("{by} may not do this: {why}")]
     NotPermitted {
@@ -204,7 +208,7 @@ pub enum Refusal {
         by: SpiffeId,
         /// The reason.
         why: String,
-    },
+    } = 23,
     /// The cluster needs at least one such node.
     #[error("{node} is the last {what} of the cluster")]
     LastNode {
@@ -212,13 +216,13 @@ pub enum Refusal {
         node: SpiffeId,
         /// The node's function: `admin` or `manager`.
         what: String,
-    },
+    } = 24,
     /// The node is not a manager of the cluster.
     #[error("{node} is not a manager of the cluster")]
     NotAManager {
         /// The node.
         node: SpiffeId,
-    },
+    } = 25,
     /// A manager does not support a feature that is in use, or has not stated that it does.
     #[error("{node} does not support the feature `{feature}`, which the managers' log uses")]
     FeatureUnknown {
@@ -226,13 +230,13 @@ pub enum Refusal {
         node: SpiffeId,
         /// The feature's name.
         feature: String,
-    },
+    } = 60,
     /// The root's key is already offline.
     #[error("the key of root {} is offline", .root.short())]
     RootOffline {
         /// The root's key.
         root: Sha256,
-    },
+    } = 40,
     /// A rotation of the root is not in the state that the command needs.
     #[error("the root rotation does not allow this step now")]
     RotationState {
@@ -240,7 +244,7 @@ pub enum Refusal {
         expected: String,
         /// The actual state.
         actual: String,
-    },
+    } = 42,
     /// A name is outside the constraints of the company that has signed the root.
     #[error("the name constraints of the external CA exclude {name}")]
     OutsideCompany {
@@ -248,23 +252,24 @@ pub enum Refusal {
         name: String,
         /// The names that the constraints permit.
         expected: String,
-    },
+    } = 43,
     /// The root's key is online.
     #[error("the key of root {} is not offline", .root.short())]
     RootOnline {
         /// The root's key.
         root: Sha256,
-    },
+    } = 41,
     /// A refusal of a command about a service.
     #[error(transparent)]
-    Service(ServiceRefusal),
+    Service(ServiceRefusal) = 80,
     /// A refusal that concerns an admission rule.
     #[error(transparent)]
-    Rule(RuleRefusal),
+    Rule(RuleRefusal) = 81,
 }
 
 /// The reason why a renewal was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Persist)]
+#[repr(u8)]
 pub enum RenewalDenied {
     /// The node was revoked.
     #[error("the node was revoked at {at} ({reason})")]
@@ -273,7 +278,7 @@ pub enum RenewalDenied {
         at: UnixTime,
         /// The reason.
         reason: Reason,
-    },
+    } = 1,
     /// The certificate that the node authenticated with was revoked.
     #[error("its certificate was revoked at {at} ({reason})")]
     CertRevoked {
@@ -281,26 +286,26 @@ pub enum RenewalDenied {
         at: UnixTime,
         /// The reason.
         reason: Reason,
-    },
+    } = 2,
     /// The certificate that the node authenticated with has expired.
     #[error("its certificate expired at {not_after}")]
     CertExpired {
         /// The time at which the certificate expired.
         not_after: UnixTime,
-    },
+    } = 3,
     /// The certificate that the node authenticated with belongs to another node.
     #[error("the certificate belongs to another node")]
-    CertOfOtherNode,
+    CertOfOtherNode = 4,
     /// The node has newer certificates but renews with an old one: its keys exist twice, or an older copy of
     /// its disk was restored.
     #[error("it has newer certificates, the latest issued at {newest_at}")]
     OutdatedCert {
         /// The time at which the newest certificate was issued.
         newest_at: UnixTime,
-    },
+    } = 5,
     /// The new key was used before.
     #[error("the new key was used before")]
-    KeyReused,
+    KeyReused = 6,
     /// The new key was revoked.
     #[error("the new key was revoked at {at} ({reason})")]
     KeyRevoked {
@@ -308,10 +313,10 @@ pub enum RenewalDenied {
         at: UnixTime,
         /// The reason.
         reason: Reason,
-    },
+    } = 7,
     /// The certificate was issued after the backup from which the cluster was restored.
     #[error("its certificate is unknown here: it was issued after the restored backup was made")]
-    NotOnRecord,
+    NotOnRecord = 50,
 }
 
 impl From<ServiceRefusal> for Refusal {

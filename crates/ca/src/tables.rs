@@ -1,152 +1,315 @@
-//! Typed access to the tables: the encoding of keys and values.
-//!
-//! Keys are encoded so that their byte order equals the order of their values.
+//! Typed rows. Each kind of row is declared once with [`rows`], with its key and its value.
 
-pub(crate) mod key;
+pub(crate) mod adopted;
+pub(crate) mod apps;
+pub(crate) mod blocks;
+pub(crate) mod cluster;
+pub(crate) mod incidents;
+pub(crate) mod issuers;
+pub(crate) mod journal;
+mod key;
+pub(crate) mod managers;
+pub(crate) mod nodes;
+pub(crate) mod roots;
+pub(crate) mod rules;
+pub(crate) mod settings;
+pub(crate) mod tokens;
 
+use std::borrow::Cow;
+use std::marker::PhantomData;
 use std::ops::Bound;
 
-use certus_pki::{CertId, ClusterName, NodeId, Role, San, Serial, Sha256, SpiffeId, TokenId, UnixTime};
+use certus_pki::{CertId, Serial, Sha256, UnixTime};
+
+pub(crate) use key::{Key, Nul, Slash, deadline_and_node, keys};
 
 use crate::format::Document;
-use crate::record::{AccountId, AuthorizationId, BlockTarget, Credential, OrderId, RuleId, TokenSubject};
-use crate::store::{Row, StoreError, Table, View};
+use crate::limits::CHUNK;
+use crate::store::{StoreError, Table, View};
 
-/// Keys in [`Table::Meta`].
-pub(crate) const META_CONSTANTS: &[u8] = b"founding";
-pub(crate) const META_COUNTERS: &[u8] = b"counters";
-pub(crate) const META_AUDIT: &[u8] = b"audit";
-pub(crate) const META_FEATURES: &[u8] = b"features";
-pub(crate) const META_ROOT_ROTATION: &[u8] = b"root rotation";
-pub(crate) const META_POLICY: &[u8] = b"policy";
-pub(crate) const META_PUBLIC_URLS: &[u8] = b"public urls";
-pub(crate) const META_ADOPTED_CA: &[u8] = b"adopted ca";
-/// Followed by the issuer and serial of a certificate of the adopted CA.
-pub(crate) const META_ADOPTED_CERT: &[u8] = b"adopted cert/";
-/// Followed by the key hash of an adopted CA whose CRL the cluster publishes.
-pub(crate) const META_ADOPTED_ISSUER: &[u8] = b"adopted issuer/";
-/// Followed by the revision at which a single manager continued; the value is the counters before that.
-pub(crate) const META_RESUMED: &[u8] = b"resumed/";
-/// Followed by a node that the managers removed by the cluster's policy.
-pub(crate) const META_FORGOTTEN: &[u8] = b"forgotten/";
+/// Declares the rows of a subject.
+///
+/// - `NAME: Value = "key";` is a single row of [`Table::Meta`].
+/// - `NAME[Key, …]: Value = "prefix/";` are the rows of that table with the prefix.
+/// - `NAME[Key, …]: Value = Table::Name;` is a whole table.
+///
+/// An index has the value `()`. The macro also declares `DECLARED`, which is reported as unused until the correction of the
+/// cluster's time lists it.
+macro_rules! rows {
+    ($($(#[$doc:meta])* $name:ident $([$($key:ty),+])? : $value:ty = $($prefix:literal)? $(Table::$table:ident)?;)*) => {
+        $($crate::tables::rows!(@one $(#[$doc])* $name $([$($key),+])? $value, $($prefix)? $(Table::$table)?);)*
+        pub(crate) const DECLARED: &[fn() -> $crate::tables::Declared] = &[$(|| $name.span().declared()),*];
+    };
+    (@one $(#[$doc:meta])* $name:ident [$($key:ty),+] $value:ty, $prefix:literal) => {
+        $crate::tables::rows!(@rows $(#[$doc])* $name ($($key),+), $value, Meta, $prefix);
+    };
+    (@one $(#[$doc:meta])* $name:ident [$($key:ty),+] $value:ty, Table::$table:ident) => {
+        $crate::tables::rows!(@rows $(#[$doc])* $name ($($key),+), $value, $table, "");
+    };
+    (@one $(#[$doc:meta])* $name:ident $value:ty, $key:literal) => {
+        $(#[$doc])*
+        pub(crate) const $name: $crate::tables::Row<$value> = $crate::tables::Row::single($key);
+    };
+    (@rows $(#[$doc:meta])* $name:ident $key:ty, $value:ty, $table:ident, $prefix:literal) => {
+        $(#[$doc])*
+        #[allow(unused_parens, reason = "a key of one part is no tuple")]
+        pub(crate) const $name: $crate::tables::Rows<$key, $value> =
+            $crate::tables::Rows::new($crate::store::Table::$table, $prefix);
+    };
+}
+pub(crate) use rows;
 
-/// The time at which the last backup was made.
-pub(crate) const META_LAST_BACKUP: &[u8] = b"last backup";
-/// The webhook for alarms.
-pub(crate) const META_WEBHOOK: &[u8] = b"webhook";
-/// The time since which the subjects of all nodes have their role. Without the row, nodes keep a bare id.
-pub(crate) const META_ROLE_IN_SUBJECT: &[u8] = b"role in subject";
-/// The time at which an admin chose bare ids for all nodes, also for new ones.
-pub(crate) const META_BARE_IDS: &[u8] = b"bare ids";
-/// A company's certificates for the roots.
-pub(crate) const META_ROOT_SIGNATURES: &[u8] = b"root signatures";
-/// Followed by the fingerprint of such a certificate that the company has revoked, by an admin's word.
-pub(crate) const META_REVOKED_SIGNATURE: &[u8] = b"revoked signature/";
-/// The epoch in which an admin last removed all such certificates.
-pub(crate) const META_SIGNATURES_REMOVED: &[u8] = b"signatures removed";
-/// Followed by the key of a distrusted issuer whose certificate was lost with a restore.
-pub(crate) const META_UNRECORDED_DISTRUSTED: &[u8] = b"unrecorded distrusted/";
-/// Followed by the hash of an issuer's key, `/` and the serial of one of its certificates.
-pub(crate) const META_ISSUER_CERT: &[u8] = b"issuer cert/";
-/// Followed by the key hashes of a manager's oldest issuer, and of one that it had in a time that a restore has lost.
-pub(crate) const META_LOST_ISSUER: &[u8] = b"lost issuer/";
-
-/// Followed by the id of a token for services.
-pub(crate) const META_SERVICE_TOKEN: &[u8] = b"service token/";
-/// Followed by the id of an ACME account.
-pub(crate) const META_SERVICE_ACCOUNT: &[u8] = b"service account/";
-/// Followed by the issuer and serial of a service's certificate.
-pub(crate) const META_SERVICE_CERT: &[u8] = b"service cert/";
-/// Followed by the expiry of such a certificate, its issuer and its serial.
-pub(crate) const META_SERVICE_EXPIRY: &[u8] = b"service expiry/";
-/// Followed by the key of an issuer for services.
-pub(crate) const META_SERVICE_ISSUER: &[u8] = b"service issuer/";
-
-/// Exists once the cluster uses the feature `life-cycle`, like all rows below.
-pub(crate) const META_LIFE_CYCLE: &[u8] = b"life cycle";
-/// Followed by the expiry and the id of a token of either kind that is neither used up nor closed.
-pub(crate) const META_OPEN_TOKEN: &[u8] = b"open token/";
-/// Followed by the expiry of a revoked certificate, its issuer and its serial.
-pub(crate) const META_REVOCATION: &[u8] = b"revocation/";
-/// Followed by the expiry of a revoked pod's last certificate, and the pod.
-pub(crate) const META_REVOKED_POD: &[u8] = b"revoked pod/";
-/// Followed by the key of a root that was replaced or undone by plan.
-pub(crate) const META_FORMER_ROOT: &[u8] = b"former root/";
-/// Followed by the key identifier of a root that was undone. The value names the root that signed it.
-pub(crate) const META_UNDONE_ROOT: &[u8] = b"undone root/";
-/// Followed by the id of a token for services that has IP ranges or a secret URL.
-pub(crate) const META_TOKEN_OPTIONS: &[u8] = b"token options/";
-/// Followed by the key of an issuer that has ended.
-pub(crate) const META_ISSUER_END: &[u8] = b"issuer end/";
-/// Followed by the id of a join token whose holders were revoked after a restore.
-pub(crate) const META_REVOKED_HOLDERS: &[u8] = b"revoked holders/";
-/// Followed by the id of a token that has terms.
-pub(crate) const META_TERMS: &[u8] = b"terms/";
-/// Followed by the id of a suspended ACME account.
-pub(crate) const META_SUSPENDED: &[u8] = b"suspended/";
-
-/// Followed by the expiry of an ACME order, its account, its id and a name. The value is the authorization's
-/// outcome.
-pub(crate) const META_AUTHORIZATION: &[u8] = b"authorization/";
-
-/// Followed by the id of a rule for a workload.
-pub(crate) const META_WORKLOAD_RULE: &[u8] = b"workload rule/";
-
-/// Followed by the id of an admission rule.
-pub(crate) const META_ADMISSION_RULE: &[u8] = b"admission rule/";
-/// Followed by a node that a rule has admitted.
-pub(crate) const META_ADMISSION: &[u8] = b"admission/";
-/// Followed by the expiry of such a node's newest certificate, and the node. Revoked nodes that stay blocked have no row.
-pub(crate) const META_ADMITTED_UNTIL: &[u8] = b"admitted until/";
-/// Followed by the expiry and the hash of a token with which a node has joined by a rule.
-pub(crate) const META_USED_TOKEN: &[u8] = b"used token/";
-
-/// Followed by the target of a block.
-pub(crate) const META_BLOCK: &[u8] = b"block/";
-/// Followed by the hash of a subject whose tokens have had e-mail addresses.
-pub(crate) const META_ADDRESSES: &[u8] = b"addresses/";
-/// Followed by a subject: the kinds of addresses that her last login has shown.
-const META_LAST_LOGIN: &[u8] = b"last login/";
-/// The prefix of the claims that the logins of each subject have proven absent.
-pub(crate) const META_ABSENCES: &[u8] = b"absent claims/";
-/// The prefix of the user names that each client of a provider gets.
-pub(crate) const META_NAME_SOURCE: &[u8] = b"name source/";
-/// The ids that subjects have lost to another party.
-pub(crate) const META_LOST_ID: &[u8] = b"lost id/";
-/// Followed by the number of an incident.
-pub(crate) const META_INCIDENT: &[u8] = b"incident/";
-
-/// The size of the journal. Exists once the cluster uses the feature `journal`.
-pub(crate) const META_JOURNAL_HEAD: &[u8] = b"journal";
-/// Followed by the subject of a withdrawal, and its generation.
-pub(crate) const META_JOURNAL: &[u8] = b"journal/";
-/// Followed by the revision at which an entry came on record, its subject and its generation.
-pub(crate) const META_JOURNAL_ORDER: &[u8] = b"journal order/";
-/// Followed by a worker, and a certificate of its own or of its programs that a restore has lost.
-pub(crate) const META_RECEIPT: &[u8] = b"receipt/";
-/// Followed by the generation that a restore or a recovery began.
-pub(crate) const META_RESTORE: &[u8] = b"restore/";
-/// Followed by the same generation.
-const META_LAST_COMMITTED: &[u8] = b"last committed/";
-/// Followed by the row key of a credential, a slash, and the number of an incident that suspends it.
-pub(crate) const META_SUSPENSION: &[u8] = b"suspension/";
-
-/// Followed by the number of the audit record of a command that has set the cluster's time back.
-pub(crate) const META_TIME_CORRECTION: &[u8] = b"time correction/";
-/// Followed by the name of an open task, a slash, and 1 if its cause is planned.
-pub(crate) const META_TASK: &[u8] = b"task/";
-/// Followed by an issuer. The value is the latest expiry of its certificates that outlive those of nodes.
-pub(crate) const META_SIGNED_UNTIL: &[u8] = b"signed until/";
-
-/// Reads and decodes the value of `key`.
-pub(crate) fn get<T: Document>(view: &dyn View, table: Table, key: &[u8]) -> Result<Option<T>, StoreError> {
-    view.get(table, key)?.map(|bytes| decode(table, &bytes)).transpose()
+/// The rows of one kind, with keys of the type `K` and values of the type `V`.
+pub(crate) struct Rows<K, V> {
+    table: Table,
+    prefix: &'static str,
+    types: PhantomData<fn(K) -> V>,
 }
 
-/// Reads a value that must exist because another row refers to it.
-pub(crate) fn get_required<T: Document>(view: &dyn View, table: Table, key: &[u8]) -> Result<T, StoreError> {
-    let missing = || StoreError { table, what: "a row that another one refers to is missing".to_owned() };
-    get(view, table, key)?.ok_or_else(missing)
+impl<K, V> Rows<K, V> {
+    pub(crate) const fn new(table: Table, prefix: &'static str) -> Rows<K, V> {
+        Rows { table, prefix, types: PhantomData }
+    }
+
+    /// Returns the row with this key.
+    pub(crate) fn at(&self, key: impl Key<Of = K>) -> Row<V> {
+        self.raw(key)
+    }
+
+    /// Returns the row whose key has the same encoding as `key`, such as the [`Row::suffix`] of an index.
+    pub(crate) fn raw(&self, key: impl Key) -> Row<V> {
+        let key = Cow::Owned((self.prefix, key).encode());
+        Row { table: self.table, key, prefix_len: self.prefix.len(), value: PhantomData }
+    }
+
+    /// Returns the key after the prefix, if the row is of this kind.
+    pub(crate) fn suffix_of<'a>(&self, table: Table, key: &'a [u8]) -> Option<&'a [u8]> {
+        key.strip_prefix(self.prefix.as_bytes()).filter(|_| table == self.table)
+    }
+
+    /// Returns all these rows.
+    pub(crate) fn span(&self) -> Span<V> {
+        self.under("")
+    }
+
+    /// Returns the rows whose keys begin with `start`.
+    pub(crate) fn under(&self, start: impl Key) -> Span<V> {
+        let from = (self.prefix, start).encode();
+        Span {
+            table: self.table,
+            to: key::after_prefix(&from),
+            common_len: from.len(),
+            prefix_len: self.prefix.len(),
+            from,
+            value: PhantomData,
+        }
+    }
+}
+
+/// One row with a value of the type `V`. It need not exist.
+pub(crate) struct Row<V> {
+    pub(crate) table: Table,
+    pub(crate) key: Cow<'static, [u8]>,
+    prefix_len: usize,
+    value: PhantomData<fn() -> V>,
+}
+
+impl<V> Row<V> {
+    pub(crate) const fn single(key: &'static str) -> Row<V> {
+        Row {
+            table: Table::Meta,
+            key: Cow::Borrowed(key.as_bytes()),
+            prefix_len: key.len(),
+            value: PhantomData,
+        }
+    }
+
+    pub(crate) fn exists(&self, view: &dyn View) -> Result<bool, StoreError> {
+        Ok(view.get(self.table, &self.key)?.is_some())
+    }
+
+    pub(crate) fn is(&self, table: Table, key: &[u8]) -> bool {
+        self.table == table && *self.key == *key
+    }
+
+    /// Returns the key without the prefix of its kind.
+    pub(crate) fn suffix(&self) -> &[u8] {
+        &self.key[self.prefix_len..]
+    }
+
+    /// Decodes the certificate at the end of the key.
+    pub(crate) fn cert(&self) -> Result<CertId, StoreError> {
+        let broken = || StoreError { table: self.table, what: "a key is too short".to_owned() };
+        let (rest, serial) = self.key.split_last_chunk::<{ Serial::BYTES_MAX }>().ok_or_else(broken)?;
+        let issuer = Sha256::from_bytes(*rest.last_chunk().ok_or_else(broken)?);
+        Ok(CertId { issuer, serial: Serial::from_be_bytes(serial).ok_or_else(broken)? })
+    }
+
+    /// Returns the span of this row alone.
+    pub(crate) fn span(&self) -> Span<V> {
+        let (from, to) = (self.key.to_vec(), Some([&self.key[..], &[0]].concat()));
+        let Row { table, prefix_len, value, .. } = *self;
+        Span { table, common_len: from.len(), from, to, prefix_len, value }
+    }
+}
+
+impl<V: Document> Row<V> {
+    pub(crate) fn get(&self, view: &dyn View) -> Result<Option<V>, StoreError> {
+        view.get(self.table, &self.key)?.map(|bytes| decode(self.table, &bytes)).transpose()
+    }
+
+    /// Reads a value that must exist because another row refers to it.
+    pub(crate) fn required(&self, view: &dyn View) -> Result<V, StoreError> {
+        let what = "a row that another one refers to is missing";
+        self.get(view)?.ok_or_else(|| StoreError { table: self.table, what: what.to_owned() })
+    }
+}
+
+/// An index can have the whole key of another row in its own.
+impl<V> Key for Row<V> {
+    type Of = Row<V>;
+
+    fn push(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.key);
+    }
+}
+
+/// Adjacent rows of one kind, in the order of their keys.
+pub(crate) struct Span<V> {
+    pub(crate) table: Table,
+    pub(crate) from: Vec<u8>,
+    /// Excluded; `None` for the end of the table.
+    pub(crate) to: Option<Vec<u8>>,
+    /// The length of the start that all keys share.
+    common_len: usize,
+    prefix_len: usize,
+    value: PhantomData<fn() -> V>,
+}
+
+impl<V> Span<V> {
+    /// Leaves out the rows whose keys continue with less than `next`.
+    pub(crate) fn since(self, next: impl Key) -> Span<V> {
+        Span { from: (&self.from[..self.common_len], next).encode(), ..self }
+    }
+
+    /// Leaves out the rows whose keys continue with `next` or more.
+    pub(crate) fn before(self, next: impl Key) -> Span<V> {
+        Span { to: Some((&self.from[..self.common_len], next).encode()), ..self }
+    }
+
+    /// Applies [`Span::since`] and [`Span::before`] with the limits that are given.
+    pub(crate) fn between<K: Key>(self, since: Option<K>, before: Option<K>) -> Span<V> {
+        let span = since.into_iter().fold(self, Span::since);
+        before.into_iter().fold(span, Span::before)
+    }
+
+    /// Reads at most `limit` rows, after the key `last` if there is one.
+    pub(crate) fn scan(
+        &self,
+        view: &dyn View,
+        last: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<(Row<V>, Vec<u8>)>, StoreError> {
+        let from = last.map_or(Bound::Included(&self.from[..]), Bound::Excluded);
+        let rows =
+            view.scan(self.table, from, self.to.as_deref().map_or(Bound::Unbounded, Bound::Excluded), limit)?;
+        Ok(rows.into_iter().map(|(key, value)| (self.row(key), value)).collect())
+    }
+
+    pub(crate) fn row(&self, key: Vec<u8>) -> Row<V> {
+        Row { table: self.table, key: Cow::Owned(key), prefix_len: self.prefix_len, value: PhantomData }
+    }
+
+    /// Reads the rows with their encoded values, [`CHUNK`] at a time.
+    pub(crate) fn encoded(
+        self,
+        view: &dyn View,
+    ) -> impl Iterator<Item = Result<(Row<V>, Vec<u8>), StoreError>> {
+        let (mut chunk, mut last, mut has_more) = (Vec::new().into_iter(), None, true);
+        std::iter::from_fn(move || {
+            if chunk.len() == 0 && std::mem::take(&mut has_more) {
+                let rows = match self.scan(view, last.as_deref(), CHUNK) {
+                    Ok(rows) => rows,
+                    Err(error) => return Some(Err(error)),
+                };
+                has_more = rows.len() == CHUNK;
+                last = rows.last().filter(|_| has_more).map(|(row, _)| row.key.to_vec());
+                chunk = rows.into_iter();
+            }
+            chunk.next().map(Ok)
+        })
+    }
+
+    pub(crate) fn keys(self, view: &dyn View) -> impl Iterator<Item = Result<Row<V>, StoreError>> {
+        self.encoded(view).map(|row| Ok(row?.0))
+    }
+
+    pub(crate) fn is_empty(&self, view: &dyn View) -> Result<bool, StoreError> {
+        Ok(self.scan(view, None, 1)?.is_empty())
+    }
+
+    pub(crate) fn declared(self) -> Declared
+    where
+        V: Value,
+    {
+        let Span { table, from, to, common_len, prefix_len, .. } = self;
+        Declared {
+            span: Span { table, from, to, common_len, prefix_len, value: PhantomData },
+            set_back: V::SET_BACK,
+        }
+    }
+}
+
+impl<V: Document> Span<V> {
+    pub(crate) fn rows(self, view: &dyn View) -> impl Iterator<Item = Result<(Row<V>, V), StoreError>> {
+        let table = self.table;
+        self.encoded(view).map(move |row| row.and_then(|(row, value)| Ok((row, decode(table, &value)?))))
+    }
+
+    pub(crate) fn values(self, view: &dyn View) -> impl Iterator<Item = Result<V, StoreError>> {
+        self.rows(view).map(|row| Ok(row?.1))
+    }
+
+    pub(crate) fn all(self, view: &dyn View) -> Result<Vec<V>, StoreError> {
+        self.values(view).collect()
+    }
+
+    /// Returns the values that match.
+    pub(crate) fn filter(self, view: &dyn View, matches: impl Fn(&V) -> bool) -> Result<Vec<V>, StoreError> {
+        self.values(view).filter(|value| value.as_ref().map_or(true, &matches)).collect()
+    }
+
+    pub(crate) fn first(&self, view: &dyn View) -> Result<Option<V>, StoreError> {
+        self.scan(view, None, 1)?.pop().map(|(_, value)| decode(self.table, &value)).transpose()
+    }
+}
+
+/// A kind of row without its types.
+pub(crate) struct Declared {
+    pub(crate) span: Span<()>,
+    /// `None` if the values have no times of events.
+    pub(crate) set_back: Option<SetBack>,
+}
+
+/// Applies [`Document::set_back`] to an encoded value.
+type SetBack = fn(Table, &[u8], UnixTime) -> Result<Vec<u8>, StoreError>;
+
+/// The value of a declared row.
+pub(crate) trait Value {
+    const SET_BACK: Option<SetBack> = None;
+}
+
+impl Value for () {}
+
+impl<V: Document> Value for V {
+    const SET_BACK: Option<SetBack> = match V::HAS_EVENTS {
+        false => None,
+        true => Some(|table, bytes, to| {
+            let mut value: V = decode(table, bytes)?;
+            value.set_back(to);
+            Ok(value.encode())
+        }),
+    };
 }
 
 /// Decodes a row's value.
@@ -154,41 +317,5 @@ pub(crate) fn decode<T: Document>(table: Table, bytes: &[u8]) -> Result<T, Store
     T::decode(bytes).map_err(|error| StoreError { table, what: error.to_string() })
 }
 
-/// Calls `each` for every row of `from..to`, reading `chunk` rows at a time, until it returns false.
-pub(crate) fn walk(
-    view: &dyn View,
-    table: Table,
-    from: Bound<&[u8]>,
-    to: Bound<&[u8]>,
-    chunk: usize,
-    mut each: impl FnMut(Row) -> Result<bool, StoreError>,
-) -> Result<(), StoreError> {
-    let mut last: Option<Vec<u8>> = None;
-    loop {
-        let start = last.as_deref().map_or(from, Bound::Excluded);
-        let rows = view.scan(table, start, to, chunk)?;
-        let more = rows.len() == chunk;
-        last = rows.last().map(|(key, _)| key.clone());
-        for row in rows {
-            if !each(row)? {
-                return Ok(());
-            }
-        }
-        if !more {
-            return Ok(());
-        }
-    }
-}
-
-/// Calls `each` for the rows of [`Table::Meta`] whose keys begin with `prefix` and are not before `from`, until it
-/// returns false.
-pub(crate) fn walk_meta(
-    view: &dyn View,
-    prefix: &[u8],
-    from: &[u8],
-    each: impl FnMut(Row) -> Result<bool, StoreError>,
-) -> Result<(), StoreError> {
-    let from = [prefix, from].concat();
-    let to = key::after_prefix(prefix);
-    walk(view, Table::Meta, Bound::Included(&from), Bound::Excluded(&to), crate::limits::CHUNK, each)
-}
+#[cfg(test)]
+mod tests;

@@ -5,10 +5,12 @@
 
 use certus_pki::{KeyType, Lifetime, TokenId};
 
+use crate::format::Persist;
 use crate::record::{AdmissionRule, ServiceProfile, TokenName};
 
 /// A change of some fields of a record. A field that is `None` keeps its value.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum Amendment {
     /// Changes the cluster's policy.
     Policy {
@@ -16,7 +18,7 @@ pub enum Amendment {
         recover_within: Option<Lifetime>,
         /// See [`Policy::forget_after`](crate::Policy::forget_after).
         forget_after: Option<Option<Lifetime>>,
-    },
+    } = 1,
     /// Changes the cluster's settings.
     Settings {
         /// See [`Settings::leaf_lifetime`](crate::Settings::leaf_lifetime).
@@ -27,7 +29,7 @@ pub enum Amendment {
         operator_lifetime: Option<Option<Lifetime>>,
         /// See [`LifeCycleState::key_type`](crate::LifeCycleState::key_type).
         key_type: Option<KeyType>,
-    },
+    } = 2,
     /// Changes the terms and the names of a token of either kind.
     Terms {
         /// The token.
@@ -42,7 +44,7 @@ pub enum Amendment {
         added: Vec<TokenName>,
         /// The names to remove.
         removed: Vec<TokenName>,
-    },
+    } = 3,
     /// Replaces an admission rule by one that its author has derived from it. The parts of a rule depend on each other,
     /// so this is refused if the rule was changed or suspended since.
     Rule {
@@ -50,5 +52,5 @@ pub enum Amendment {
         rule: Box<AdmissionRule>,
         /// The version that the author has read.
         version: u64,
-    },
+    } = 4,
 }

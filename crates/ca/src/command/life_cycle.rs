@@ -8,30 +8,32 @@ use certus_pki::{
 };
 
 use super::{Command, CreateToken, Settings};
+use crate::format::Persist;
 use crate::record::{
     Absence, AccountId, AddressClaims, AdmissionRule, BlockTarget, IpRange, JournalEntry, NameSource,
     Receipt, RootPlace, RootSignature, Selection, Suspendable, Terms, TokenSubject, Witness,
 };
 
 /// An event in the life of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum LifeCycleCommand {
     /// Begins a new generation, in which the requesting manager is the only one.
-    BeginGeneration(BeginGeneration),
+    BeginGeneration(BeginGeneration) = 1,
     /// Ends the trust in a retiring issuer whose certificates have all expired.
     RetireIssuer {
         /// The issuer's key.
         issuer: Sha256,
         /// The leader.
         by: SpiffeId,
-    },
+    } = 2,
     /// Distrusts an issuer in a manager's name whose key that manager does not have: a compromised one has added it.
     DisownIssuer {
         /// The issuer's key.
         issuer: Sha256,
         /// The manager.
         by: SpiffeId,
-    },
+    } = 3,
     /// Reports a removed manager as compromised. Distrusts its issuers, and withdraws what it may have created.
     ReportCompromise {
         /// The manager.
@@ -42,7 +44,7 @@ pub enum LifeCycleCommand {
         cert: CertId,
         /// The reporter, the only operator that remains.
         by: SpiffeId,
-    },
+    } = 4,
     /// Removes an operator whose key is compromised, or reports a removed one. Withdraws what the operator created or
     /// changed.
     ReportOperator {
@@ -50,7 +52,7 @@ pub enum LifeCycleCommand {
         node: SpiffeId,
         /// The reporter.
         by: SpiffeId,
-    },
+    } = 5,
     /// Lets suspended accounts order again.
     Confirm {
         /// One account.
@@ -59,24 +61,24 @@ pub enum LifeCycleCommand {
         unchanged_since: Option<UnixTime>,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 6,
     /// Forgets a node that is due to be forgotten, which frees its name.
     Forget {
         /// The node.
         node: SpiffeId,
         /// A manager.
         by: SpiffeId,
-    },
+    } = 7,
     /// Creates a token that replaces a node by itself, as an approval does. The node keeps the token that admitted it
     /// first, and so its terms. The token is void once the node has a newer certificate.
-    Readmit(CreateToken),
+    Readmit(CreateToken) = 8,
     /// Creates a token that replaces an id, and that one subject can use by an admission rule.
     HandOver {
         /// The token.
         create: CreateToken,
         /// The subject that may take the id.
         subject: TokenSubject,
-    },
+    } = 44,
     /// Replaces the terms and the names of a token of either kind. They apply at the next renewal.
     SetTerms {
         /// The token.
@@ -87,7 +89,7 @@ pub enum LifeCycleCommand {
         names: Vec<San>,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 9,
     /// Does what [`SetTerms`](Self::SetTerms) does, and replaces the IP ranges of a token for services.
     SetTermsAndRanges {
         /// The token.
@@ -100,7 +102,7 @@ pub enum LifeCycleCommand {
         ranges: Vec<IpRange>,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 14,
     /// Replaces the cluster's settings.
     SetSettings {
         /// The lifetimes of leaves and issuers.
@@ -111,14 +113,14 @@ pub enum LifeCycleCommand {
         key_type: Option<KeyType>,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 10,
     /// Sets the form of the subject in later certificates of nodes.
     SetNodeSubject {
         /// True for `worker/web-1`, false for `web-1`.
         has_role: bool,
         /// An admin.
         by: SpiffeId,
-    },
+    } = 16,
     /// Revokes several holders, and ends the token or account that selects them.
     RevokeAll {
         /// The holders.
@@ -127,14 +129,14 @@ pub enum LifeCycleCommand {
         reason: Reason,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 11,
     /// Asks several holders to renew now.
     RenewAll {
         /// The holders.
         selection: Selection,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 12,
     /// Records the certificate of a worker or an operator that was issued after the restored backup was made.
     RecordChain {
         /// The certificate, then what leads to the root.
@@ -143,7 +145,7 @@ pub enum LifeCycleCommand {
         grant: Grant,
         /// An admin.
         by: SpiffeId,
-    },
+    } = 30,
     /// Revokes a certificate of any kind that leads to the root and is not on record.
     RevokeChain {
         /// The certificate, then what leads to the root.
@@ -152,7 +154,7 @@ pub enum LifeCycleCommand {
         reason: Reason,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 31,
     /// Records the trust data that nodes have retained across a restore: see
     /// [`Bundle::kept`](certus_pki::Bundle::kept).
     ConfirmKept {
@@ -162,7 +164,7 @@ pub enum LifeCycleCommand {
         distrusted: Vec<IssuerRef>,
         /// An admin.
         by: SpiffeId,
-    },
+    } = 32,
     /// [`ConfirmKept`](Self::ConfirmKept) with the feature `journal`. An issuer that is on no record is a stolen manager's.
     ConfirmKeptWithSalt {
         /// Revocations.
@@ -173,12 +175,12 @@ pub enum LifeCycleCommand {
         salt: Sha256,
         /// An admin.
         by: SpiffeId,
-    },
+    } = 98,
     /// Records that a backup was written and read back.
     RecordBackup {
         /// The manager that made it.
         by: SpiffeId,
-    },
+    } = 33,
     /// Records that a manager refused an operator's or a node's call before it became a command.
     RecordRefusal {
         /// The name of the call.
@@ -187,7 +189,7 @@ pub enum LifeCycleCommand {
         why: String,
         /// The caller.
         by: SpiffeId,
-    },
+    } = 20,
     /// Records that an operator refused a request for approval.
     RefuseApproval {
         /// The requested identity.
@@ -196,21 +198,21 @@ pub enum LifeCycleCommand {
         key: Sha256,
         /// The operator.
         by: SpiffeId,
-    },
+    } = 21,
     /// Lets the rotation of the root finish as soon as no certificate needs the former root.
     FinishSoon {
         /// The signing root. The command is refused if another root signs by then.
         signing: Sha256,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 13,
     /// Sets the webhook that gets the cluster's alarms.
     SetWebhook {
         /// Its URL and signing key, sealed with the cluster key. `None` removes the webhook.
         sealed: Option<Vec<u8>>,
         /// An admin.
         by: SpiffeId,
-    },
+    } = 15,
     /// Adds an admission rule, or replaces the one with its name.
     SetRule {
         /// The rule.
@@ -219,7 +221,7 @@ pub enum LifeCycleCommand {
         replace: bool,
         /// An admin.
         by: SpiffeId,
-    },
+    } = 40,
     /// Removes an admission rule. The nodes that it has admitted renew no more.
     RemoveRule {
         /// The rule.
@@ -228,14 +230,14 @@ pub enum LifeCycleCommand {
         revoke: bool,
         /// An admin.
         by: SpiffeId,
-    },
+    } = 41,
     /// Lets suspended admission rules admit again.
     ConfirmRules {
         /// All rules that were not set at this time or later.
         unchanged_since: UnixTime,
         /// An admin.
         by: SpiffeId,
-    },
+    } = 42,
     /// Records the certificate of a node that a rule admits, at its join or at a renewal.
     AdmitByRule {
         /// The request, whose token the manager has verified.
@@ -246,21 +248,21 @@ pub enum LifeCycleCommand {
         der: Vec<u8>,
         /// That manager.
         by: SpiffeId,
-    },
+    } = 43,
     /// Records a company's certificate for the signing root. The proposing manager has validated its path.
     SetRootSignature {
         /// The certificate. `None` removes those of all roots.
         signature: Option<RootSignature>,
         /// An admin.
         by: SpiffeId,
-    },
+    } = 50,
     /// Records the PKCS#11 token that has a root's key while it is offline.
     PlaceRoot {
         /// The root and the token.
         place: RootPlace,
         /// A manager.
         by: SpiffeId,
-    },
+    } = 51,
     /// Lets an issuer retire although its manager stays, because that manager now keeps its keys elsewhere. Repeated,
     /// it changes only `signs_lists`.
     AbandonIssuer {
@@ -270,7 +272,7 @@ pub enum LifeCycleCommand {
         signs_lists: bool,
         /// The manager.
         by: SpiffeId,
-    },
+    } = 52,
     /// Gives all managers the key of an issuer, so that its CRLs need only a quorum.
     ShareIssuerKey {
         /// The issuer's public key.
@@ -281,19 +283,19 @@ pub enum LifeCycleCommand {
         beside: Option<Sha256>,
         /// Its manager.
         by: SpiffeId,
-    },
+    } = 121,
     /// Distrusts one issuer, so that the root's CRL ends the certificates that the issuer's own CRL cannot list.
     DistrustIssuer {
         /// The issuer's key.
         issuer: Sha256,
         /// The admin.
         by: SpiffeId,
-    },
+    } = 122,
     /// Takes a company's expired signature out of the chains, or puts it back after the time was set back.
     ExpireSignatures {
         /// The leader.
         by: SpiffeId,
-    },
+    } = 53,
     /// Keeps chains below the former root until other programs have the CRL of the new one, or ends that. The hold
     /// precedes the rotation.
     HoldRoot {
@@ -303,7 +305,7 @@ pub enum LifeCycleCommand {
         is_held: bool,
         /// A manager.
         by: SpiffeId,
-    },
+    } = 70,
     /// Records that the programs of these workers no longer need the former root, so that the rotation can finish
     /// while they are away.
     RecordFollowers {
@@ -313,7 +315,7 @@ pub enum LifeCycleCommand {
         workers: Vec<SpiffeId>,
         /// The leader.
         by: SpiffeId,
-    },
+    } = 71,
     /// Blocks a party in any state, and revokes its nodes.
     Block {
         /// The party.
@@ -324,7 +326,7 @@ pub enum LifeCycleCommand {
         message: String,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 80,
     /// Blocks an address like `Block`, in the claims that the operator names.
     BlockAddress {
         /// The address.
@@ -337,21 +339,21 @@ pub enum LifeCycleCommand {
         message: String,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 85,
     /// Ends a block.
     Unblock {
         /// The party.
         target: BlockTarget,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 81,
     /// Records the user names that a login's client has got.
     RecordNameSource {
         /// The client and the claims.
         source: NameSource,
         /// A manager.
         by: SpiffeId,
-    },
+    } = 87,
     /// Records what a person's login says about her addresses, before a rule admits it.
     RecordLogin {
         /// The token's subject.
@@ -364,7 +366,7 @@ pub enum LifeCycleCommand {
         by_claim: Vec<String>,
         /// A manager.
         by: SpiffeId,
-    },
+    } = 86,
     /// Records the e-mail addresses in a verified token, before a rule admits it.
     RecordAddresses {
         /// The token's subject.
@@ -373,7 +375,7 @@ pub enum LifeCycleCommand {
         addresses: Vec<String>,
         /// A manager.
         by: SpiffeId,
-    },
+    } = 82,
     /// Confirms the credentials of one kind for named incidents. The other commands that confirm by time mean the last
     /// incident.
     ConfirmIncidents {
@@ -385,7 +387,7 @@ pub enum LifeCycleCommand {
         unchanged_since: UnixTime,
         /// An admin.
         by: SpiffeId,
-    },
+    } = 83,
     /// Repeats a withdrawal that a restore has lost, and a node has kept. The manager has checked its seal.
     RecoverWithdrawal {
         /// The entry.
@@ -396,7 +398,7 @@ pub enum LifeCycleCommand {
         salt: Sha256,
         /// That manager.
         by: SpiffeId,
-    },
+    } = 90,
     /// Records what a worker reports beside its journal, until an admin confirms it.
     RecordReport {
         /// The worker.
@@ -407,7 +409,7 @@ pub enum LifeCycleCommand {
         distrusted: Vec<IssuerRef>,
         /// The manager that has the report.
         by: SpiffeId,
-    },
+    } = 95,
     /// Records that a node has returned its journal, and the receipts of its certificates that are not on record.
     RecordWitness {
         /// The node; `None` while it has more to return.
@@ -416,19 +418,19 @@ pub enum LifeCycleCommand {
         receipts: Vec<Receipt>,
         /// That manager.
         by: SpiffeId,
-    },
+    } = 91,
     /// Ends the suspension after a restore.
     ApproveRestore {
         /// An admin.
         by: SpiffeId,
-    },
+    } = 92,
     /// Lets the operators of the last restore's backup wait for the nodes.
     HoldOperators {
         /// The operator who restores.
         except: Option<SpiffeId>,
         /// The restored manager.
         by: SpiffeId,
-    },
+    } = 94,
     /// Records that no majority has confirmed the end of the data of the last restore or recovery.
     MarkUnconfirmed {
         /// The last revision that is known to be committed. Other managers may have used the later ones for other commands.
@@ -437,24 +439,24 @@ pub enum LifeCycleCommand {
         since: UnixTime,
         /// The restored manager.
         by: SpiffeId,
-    },
+    } = 97,
     /// Records that the restored root may have been replaced as stolen. Nodes cannot report that: they refuse the manager.
     DoubtRoot {
         /// The restored manager.
         by: SpiffeId,
-    },
+    } = 102,
     /// Makes the last restore a drill.
     BeginDrill {
         /// The restored manager.
         by: SpiffeId,
-    },
+    } = 93,
     /// Sets the cluster's time back to that of this command's log entry.
     SetTimeBack {
         /// The log's time, which refused commands have advanced too.
         from: UnixTime,
         /// An admin, or a manager.
         by: SpiffeId,
-    },
+    } = 100,
     /// Records that a worker has stored its newest certificate. The previous one renews no more.
     ConfirmRenewal {
         /// The worker.
@@ -463,7 +465,7 @@ pub enum LifeCycleCommand {
         cert: CertId,
         /// The manager at which the worker has used it.
         by: SpiffeId,
-    },
+    } = 120,
     /// Ends a step of the checklist.
     EndStep {
         /// The step's name.
@@ -472,11 +474,11 @@ pub enum LifeCycleCommand {
         skip: bool,
         /// An admin.
         by: SpiffeId,
-    },
+    } = 101,
 }
 
 /// The request of a node whose token matches a rule.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct RuleRequest {
     /// The rule and its version; `None` for a service account in the manager's options.
     pub rule: Option<(NodeId, u64)>,
@@ -497,7 +499,7 @@ pub struct RuleRequest {
 }
 
 /// A restore or a recovery.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct BeginGeneration {
     /// The time at which the restored backup was made; `None` for a recovery, which keeps the tokens.
     pub backup_made_at: Option<UnixTime>,

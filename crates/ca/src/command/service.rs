@@ -4,16 +4,18 @@ use certus_pki::{
     CertId, Feature, Lifetime, NodeId, PublicKey, Reason, San, Sha256, SpiffeId, TokenId, UnixTime,
 };
 
+use crate::format::Persist;
 use crate::record::{
     AccountId, AuthorizationId, AuthorizationOutcome, OrderId, ServiceHolder, ServiceProfile, TokenOptions,
 };
 
 /// One change about services. All of them need the feature
 /// [`Services`](certus_pki::Feature::Services).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum ServiceCommand {
     /// Creates a token for ACME accounts.
-    CreateToken(CreateServiceToken),
+    CreateToken(CreateServiceToken) = 1,
     /// Creates a token for ACME accounts that has options, or no expiry.
     CreateTokenWith {
         /// The properties that every token has.
@@ -22,14 +24,14 @@ pub enum ServiceCommand {
         options: TokenOptions,
         /// True if the token does not expire. Its `ttl` is ignored then.
         until_revoked: bool,
-    },
+    } = 12,
     /// Adds a manager's issuer for services, or replaces its certificate after the root was replaced.
     AddIssuer {
         /// The issuer's certificate, signed by the root that signs now.
         der: Vec<u8>,
         /// The manager.
         by: SpiffeId,
-    },
+    } = 2,
     /// Creates an account. Has no effect if an account with this key exists.
     CreateAccount {
         /// The token that admits it.
@@ -40,7 +42,7 @@ pub enum ServiceCommand {
         contacts: Vec<String>,
         /// The manager that has checked the request.
         by: SpiffeId,
-    },
+    } = 3,
     /// Changes an account.
     ChangeAccount {
         /// The account.
@@ -49,7 +51,7 @@ pub enum ServiceCommand {
         change: AccountChange,
         /// The manager that has checked the request, or an operator.
         by: SpiffeId,
-    },
+    } = 4,
     /// Records the outcome of a validation: whether an account controls a name.
     RecordProof {
         /// The account.
@@ -62,7 +64,7 @@ pub enum ServiceCommand {
         outcome: ProofOutcome,
         /// The manager that validated the name.
         by: SpiffeId,
-    },
+    } = 5,
     /// Records the outcome of an authorization, and with it whether the account controls the name. With the feature
     /// `life-cycle` this replaces [`RecordProof`](Self::RecordProof).
     RecordAuthorization {
@@ -72,7 +74,7 @@ pub enum ServiceCommand {
         outcome: AuthorizationOutcome,
         /// The manager that has checked the request.
         by: SpiffeId,
-    },
+    } = 9,
     /// Records the certificate of a service.
     Issue {
         /// The request.
@@ -83,14 +85,14 @@ pub enum ServiceCommand {
         der: Vec<u8>,
         /// The manager that has signed it.
         by: SpiffeId,
-    },
+    } = 6,
     /// Asks the holder of a certificate to renew it now.
     RequestRenewal {
         /// The certificate.
         cert: CertId,
         /// The requesting identity.
         by: SpiffeId,
-    },
+    } = 7,
     /// Revokes a certificate at the request of its holder.
     Revoke {
         /// The certificate.
@@ -101,7 +103,7 @@ pub enum ServiceCommand {
         account: Option<AccountId>,
         /// The manager that has checked the request.
         by: SpiffeId,
-    },
+    } = 8,
     /// Adds rules for a workload, and confirms those of them that are suspended.
     AllowWorkload {
         /// The workload.
@@ -110,14 +112,14 @@ pub enum ServiceCommand {
         nodes: Vec<String>,
         /// The operator.
         by: SpiffeId,
-    },
+    } = 10,
     /// Confirms the suspended rules of all workloads that were allowed before a time.
     ConfirmRules {
         /// The earliest time of the intrusion.
         unchanged_since: UnixTime,
         /// The admin.
         by: SpiffeId,
-    },
+    } = 13,
     /// Removes rules of a workload, and revokes its certificates on the workers that no rule is left for.
     ForbidWorkload {
         /// The workload.
@@ -126,7 +128,7 @@ pub enum ServiceCommand {
         nodes: Vec<String>,
         /// The operator.
         by: SpiffeId,
-    },
+    } = 11,
 }
 
 impl ServiceCommand {
@@ -173,7 +175,7 @@ impl ServiceCommand {
 }
 
 /// The properties of a new token for services.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct CreateServiceToken {
     /// The token's random id.
     pub token: TokenId,
@@ -190,29 +192,31 @@ pub struct CreateServiceToken {
 }
 
 /// A change of an account.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum AccountChange {
     /// Replaces the account key.
-    Key(PublicKey),
+    Key(PublicKey) = 1,
     /// Replaces the contacts.
-    Contacts(Vec<String>),
+    Contacts(Vec<String>) = 2,
     /// Deactivates the account.
-    Deactivate,
+    Deactivate = 3,
 }
 
 /// The outcome of a validation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum ProofOutcome {
     /// The account controls the name.
     Proven {
         /// The time at which the validation expires.
         until: UnixTime,
-    },
+    } = 1,
     /// The validation failed.
     Failed {
         /// The reason, for the owner of the account.
         why: String,
-    },
+    } = 2,
 }
 
 impl ProofOutcome {
@@ -229,7 +233,7 @@ impl ProofOutcome {
 }
 
 /// The request for a service's certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct ServiceRequest {
     /// The holder of the certificate.
     pub holder: ServiceHolder,
@@ -246,7 +250,8 @@ pub struct ServiceRequest {
 }
 
 /// The reply to a [`ServiceCommand`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum ServiceReply {
     /// The token was created.
     TokenCreated {
@@ -254,21 +259,21 @@ pub enum ServiceReply {
         token: TokenId,
         /// The time until which the token admits accounts.
         expires_at: UnixTime,
-    },
+    } = 1,
     /// The manager may sign with this issuer.
     IssuerAdded {
         /// The issuer's key.
         key_hash: Sha256,
-    },
+    } = 2,
     /// The account was created, existed before, or was changed.
     Account {
         /// The account.
         account: AccountId,
         /// True if this command created the account.
         created: bool,
-    },
+    } = 3,
     /// The outcome of a validation is recorded.
-    ProofRecorded,
+    ProofRecorded = 4,
     /// The certificate is on record, and may be sent (I4).
     Issued {
         /// The certificate's issuer and serial.
@@ -277,22 +282,22 @@ pub enum ServiceReply {
         der: Vec<u8>,
         /// True if an earlier attempt of the same request already got this certificate.
         existing: bool,
-    },
+    } = 5,
     /// The holder sees the request at its next ARI poll.
     RenewalRequested {
         /// The certificate.
         cert: CertId,
-    },
+    } = 6,
     /// The certificate was revoked.
     Revoked {
         /// The certificate.
         cert: CertId,
         /// The revision of the change.
         revision: u64,
-    },
+    } = 7,
     /// The rules of a workload were changed.
     RulesChanged {
         /// The revision of the change.
         revision: u64,
-    },
+    } = 8,
 }

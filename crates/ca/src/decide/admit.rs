@@ -3,17 +3,21 @@
 use certus_pki::renewal::overdue_at;
 use certus_pki::{CertId, Certificate, Grant, LeafPlan, Reason, Role, UnixTime};
 
-use super::block::hand_over;
-use super::{ChangeSet, block, withdraw};
+use super::block::{self, hand_over};
+use super::{ChangeSet, withdraw};
 use crate::command::{Issued, JoinRequest, RenewRequest, Reply};
 use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{self, Abort, Join, NewJoin, NewRenewal, Renewal, window_is_over};
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::{CertRecord, Event, IssueReason, IssuerRecord, NodeRecord, NodeState, TokenRecord};
 use crate::refusal::Refusal;
-use crate::store::{Table, View};
-use crate::tables::{decode, key};
+use crate::store::View;
+use crate::tables::Nul;
+use crate::tables::issuers::ISSUERS;
+use crate::tables::managers::COMPROMISES;
+use crate::tables::nodes::{
+    CERTS, CERTS_BY_EXPIRY, CERTS_BY_KEY, CERTS_BY_NODE, DUE, FORGOTTEN, NODES, REVOKED_PODS,
+};
 
 pub(super) fn admit(
     change_set: &mut ChangeSet<'_>,
@@ -51,7 +55,7 @@ pub(super) fn admit(
     };
     let token = TokenRecord { used: token.used + 1, ..token };
     change_set.put_token(&token);
-    change_set.put(Table::ByKey, key::by_key(&token.secret_hash, &record.key_hash), &record.cert);
+    change_set.put(CERTS_BY_KEY.at((token.secret_hash, record.key_hash)), &record.cert);
     issue(change_set, &record, &node);
     let event = Event::Joined { node: node.identity, token: token.token, cert: record.cert, replaced };
     change_set.audit(None, event, None);
@@ -101,12 +105,12 @@ pub(super) fn renew(
 pub(super) fn issue(change_set: &mut ChangeSet<'_>, record: &CertRecord, node: &NodeRecord) {
     let cert = &record.cert;
     let identity = &node.identity;
-    change_set.put(Table::Certs, key::cert(cert), record);
-    change_set.mark(Table::ByExpiry, key::by_expiry(record.not_after, cert));
-    change_set.mark(Table::ByNode, key::by_node(identity, record.issued_at, cert));
-    change_set.put(Table::Nodes, key::node(identity), node);
+    change_set.put(CERTS.at(cert), record);
+    change_set.mark(CERTS_BY_EXPIRY.at((record.not_after, cert)));
+    change_set.mark(CERTS_BY_NODE.at((Nul(identity), record.issued_at, cert)));
+    change_set.put(NODES.at(identity), node);
     if identity.role != Role::Client {
-        change_set.mark(Table::Due, key::due(record.renew_by, identity));
+        change_set.mark(DUE.at((record.renew_by, identity)));
     }
 }
 
@@ -137,13 +141,13 @@ pub(super) fn release(
     delete_deadline(change_set, former)?;
     withdraw::origin(change_set, former)?;
     if read::is_forgotten(change_set.view, &former.identity)? {
-        change_set.delete(Table::Meta, key::forgotten(&former.identity));
+        change_set.delete(FORGOTTEN.at(&former.identity));
     }
     if replay::has_life_cycle(&change_set.cluster) {
         withdraw::tokens_above(change_set, &former.identity, grant)?;
-        change_set.delete(Table::Meta, key::compromise(&former.identity));
+        change_set.delete(COMPROMISES.at(&former.identity));
         if let Some(newest) = read::cert(change_set.view, &former.newest)? {
-            change_set.delete(Table::Meta, key::revoked_pod(newest.not_after, &former.identity));
+            change_set.delete(REVOKED_PODS.at((newest.not_after, &former.identity)));
         }
     }
     Ok(())
@@ -151,7 +155,7 @@ pub(super) fn release(
 
 pub(super) fn delete_deadline(change_set: &mut ChangeSet<'_>, node: &NodeRecord) -> Result<(), Abort> {
     if let Some(newest) = read::cert(change_set.view, &node.newest)? {
-        change_set.delete(Table::Due, key::due(newest.renew_by, &node.identity));
+        change_set.delete(DUE.at((newest.renew_by, &node.identity)));
     }
     Ok(())
 }
@@ -253,10 +257,7 @@ pub(super) fn issuer_of(view: &dyn View, actual: &[u8], issuer_der: &[u8]) -> Re
     if actual.len() != 20 {
         return Err(not_active().into());
     }
-    let from = std::ops::Bound::Included(actual);
-    let row = view.scan(Table::Issuers, from, std::ops::Bound::Unbounded, 1)?.pop();
-    let row = row.filter(|(key, _)| key.starts_with(actual)).ok_or_else(not_active)?;
-    let issuer: IssuerRecord = decode(Table::Issuers, &row.1)?;
+    let issuer = ISSUERS.under(actual).first(view)?.ok_or_else(not_active)?;
     if !issuer.active || issuer.subject_der != issuer_der {
         return Err(not_active().into());
     }

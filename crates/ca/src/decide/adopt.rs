@@ -15,7 +15,7 @@ use crate::read;
 use crate::record::{AdoptedCa, AdoptedCert, AdoptedIssuer, Event, RootRecord, RootRotation};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table};
-use crate::tables::{META_ADOPTED_CA, META_ADOPTED_CERT, key, walk_meta};
+use crate::tables::adopted::{ADOPTED_CA, ADOPTED_CERTS, ADOPTED_ISSUERS};
 
 pub(super) fn adopt(change_set: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<Reply, Abort> {
     change_set.require_active(&adopt.by)?;
@@ -31,7 +31,7 @@ pub(super) fn adopt(change_set: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<R
         Some(_) => return Err(Refusal::AlreadyExists { what: "an imported CA".to_owned() }.into()),
         None => {
             let record = AdoptedCa { root_der: adopt.root_der.clone(), adopted_at: change_set.at };
-            change_set.put(Table::Meta, META_ADOPTED_CA.to_vec(), &record);
+            change_set.put(ADOPTED_CA, &record);
             change_set.change(Change::AdoptedRoots(vec![root]));
         }
     }
@@ -47,7 +47,7 @@ pub(super) fn adopt(change_set: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<R
         add_cross_certificate(change_set, &signing, cross)?;
     }
     for cert in &adopt.certs {
-        change_set.put(Table::Meta, key::adopted_cert(&cert.cert), cert);
+        change_set.put(ADOPTED_CERTS.at(cert.cert), cert);
         if let Some((at, reason)) = cert.revoked {
             let not_after = cert.not_after;
             let cert = cert.cert;
@@ -67,7 +67,7 @@ pub(super) fn adopt_issuer(
     change_set.require_active(by)?;
     read::adopted_ca(change_set.view)?.ok_or_else(none_adopted)?;
     let key_hash = parse_certificate("CA", &issuer.der)?.key_hash();
-    change_set.put(Table::Meta, key::adopted_issuer(&key_hash), issuer);
+    change_set.put(ADOPTED_ISSUERS.at(key_hash), issuer);
     change_set.audit(Some(by.clone()), issuer_event(issuer), None);
     Ok(Reply::Done { revision: change_set.next_revision() })
 }
@@ -119,18 +119,13 @@ pub(super) fn distrust_if_exposed(change_set: &mut ChangeSet<'_>, command: &Comm
 fn delete(change_set: &mut ChangeSet<'_>) -> Result<Certificate, Abort> {
     let adopted = read::adopted_ca(change_set.view)?.ok_or_else(none_adopted)?;
     let root = parse_certificate("root", &adopted.root_der)?;
-    let mut rows = Vec::new();
-    walk_meta(change_set.view, META_ADOPTED_CERT, &[], |(row, _)| {
-        rows.push(row);
-        Ok(true)
-    })?;
     // The last lists stay, for programs with their own copy of the root. Some accept every certificate of a CA without one.
     for issuer in read::adopted_issuers(change_set.view)? {
-        let row = key::adopted_issuer(&parse_certificate("CA", &issuer.der)?.key_hash());
-        change_set.put(Table::Meta, row, &AdoptedIssuer { key_sealed: Vec::new(), ..issuer });
+        let row = ADOPTED_ISSUERS.at(parse_certificate("CA", &issuer.der)?.key_hash());
+        change_set.put(row, &AdoptedIssuer { key_sealed: Vec::new(), ..issuer });
     }
-    rows.into_iter().for_each(|row| change_set.delete(Table::Meta, row));
-    change_set.delete(Table::Meta, META_ADOPTED_CA.to_vec());
+    change_set.delete_all(ADOPTED_CERTS.span())?;
+    change_set.delete(ADOPTED_CA);
     change_set.change(Change::AdoptedRoots(Vec::new()));
     Ok(root)
 }
@@ -163,11 +158,7 @@ pub(super) fn revoke(
     }
     let at = change_set.at;
     let not_after = record.not_after;
-    change_set.put(
-        Table::Meta,
-        key::adopted_cert(cert),
-        &AdoptedCert { revoked: Some((at, reason)), ..record },
-    );
+    change_set.put(ADOPTED_CERTS.at(cert), &AdoptedCert { revoked: Some((at, reason)), ..record });
     change_set.put_revocation(Revocation { cert: *cert, at, reason, not_after });
     change_set.audit(Some(by.clone()), Event::CertRevoked { cert: *cert, reason }, None);
     Ok(Some(Reply::AdoptedCertRevoked { cert: *cert, revision: change_set.next_revision() }))

@@ -7,17 +7,16 @@ pub(super) mod user_names;
 use certus_pki::{CertId, Feature, Grant, Reason, Role, SpiffeId};
 
 use super::{ChangeSet, withdraw};
-
 use crate::limits::BLOCK_TEXT_BYTES_MAX;
 use crate::plan::{Abort, check_not_last, require_grant};
-use crate::read::replay;
-use crate::read::{self, AnyToken};
+use crate::read::{self, AnyToken, replay};
 use crate::record::{
     AddressClaims, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
 };
 use crate::refusal::{Refusal, RuleRefusal};
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::Slash;
+use crate::tables::blocks::{BLOCKED_SUBJECTS, BLOCKS};
+use crate::tables::nodes::{FORGOTTEN, REVOKED_PODS};
 
 /// Blocks a party in any state at an operator's request, and returns the revoked certificates. `required` replaces
 /// the default for an address.
@@ -151,9 +150,9 @@ pub(super) fn end_and_free(change_set: &mut ChangeSet<'_>, block: Block, by: &Sp
         && let Some(node) = read::node(change_set.view, id)?.filter(|node| node.state != NodeState::Active)
         && !withdraw::release(change_set, &node)?
     {
-        change_set.mark(Table::Meta, key::forgotten(id));
+        change_set.mark(FORGOTTEN.at(id));
         if let Some(newest) = read::cert(change_set.view, &node.newest)? {
-            change_set.delete(Table::Meta, key::revoked_pod(newest.not_after, id));
+            change_set.delete(REVOKED_PODS.at((newest.not_after, id)));
         }
     }
     end(change_set, block, by);
@@ -162,11 +161,10 @@ pub(super) fn end_and_free(change_set: &mut ChangeSet<'_>, block: Block, by: &Sp
 
 /// Ends a block whose id gets a new record in this command. `by` has consented.
 pub(super) fn end(change_set: &mut ChangeSet<'_>, block: Block, by: &SpiffeId) {
-    let row = key::block(&block.target);
     for subject in &block.subjects {
-        change_set.delete(Table::Meta, [key::blocks_of_subject(subject), row.clone()].concat());
+        change_set.delete(BLOCKED_SUBJECTS.at((Slash(subject), BLOCKS.at(&block.target))));
     }
-    change_set.delete(Table::Meta, row);
+    change_set.delete(BLOCKS.at(&block.target));
     change_set.audit(Some(by.clone()), Event::LifeCycle(LifeCycleEvent::BlockEnded { block }), None);
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::ops::Bound;
 
 use certus_pki::{
     CertId, Change, Delta, Epoch, ErrorCode, Feature, Reason, Revocation, Role, SpiffeId, TokenId, UnixTime,
@@ -10,10 +9,9 @@ use certus_pki::{
 
 use super::Write;
 use crate::format::Document;
-use crate::limits::{CHANGES_AT_ONCE, CHANGES_KEPT, CHUNK};
+use crate::limits::{CHANGES_AT_ONCE, CHANGES_KEPT};
 use crate::plan::Abort;
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::meta::{AuditHead, Counters};
 use crate::record::{
     AuditRecord, CertRecord, ClusterState, Event, LifeCycleState, NodeRecord, NodeState, ServiceToken,
@@ -21,7 +19,11 @@ use crate::record::{
 };
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_AUDIT, META_COUNTERS, META_LIFE_CYCLE, get, key, walk};
+use crate::tables::cluster::{AUDIT, AUDIT_HEAD, CHANGES, COUNTERS, LIFE_CYCLE};
+use crate::tables::nodes::{CERTS, CERTS_BY_KEY, REVOKED, REVOKED_BY_EXPIRY, REVOKED_KEY};
+use crate::tables::rules::ADMISSION_RULES;
+use crate::tables::tokens::{OPEN_TOKENS, SERVICE_TOKENS, TOKENS};
+use crate::tables::{Row, Span};
 
 /// The writes of one command. Reads always return the state before the command.
 pub(crate) struct ChangeSet<'a> {
@@ -62,7 +64,7 @@ impl<'a> ChangeSet<'a> {
         cluster: ClusterState,
     ) -> Result<ChangeSet<'a>, StoreError> {
         let start = AuditHead { count: 0, hash: certus_pki::Sha256::from_bytes([0; 32]) };
-        let audit = get(view, Table::Meta, META_AUDIT)?.unwrap_or(start);
+        let audit = AUDIT_HEAD.get(view)?.unwrap_or(start);
         Ok(ChangeSet {
             view,
             at: at.max(cluster.last_at),
@@ -83,17 +85,31 @@ impl<'a> ChangeSet<'a> {
         })
     }
 
-    pub(crate) fn put(&mut self, table: Table, key: Vec<u8>, value: &impl Document) {
-        self.rows.push(Write::Put { table, key, value: value.encode() });
+    pub(crate) fn put<V: Document>(&mut self, row: Row<V>, value: &V) {
+        self.put_encoded(row, value.encode());
     }
 
-    /// Writes an index row, which has an empty value.
-    pub(crate) fn mark(&mut self, table: Table, key: Vec<u8>) {
-        self.rows.push(Write::Put { table, key, value: Vec::new() });
+    /// Writes a row of an index.
+    pub(crate) fn mark(&mut self, row: Row<()>) {
+        self.put_encoded(row, Vec::new());
     }
 
-    pub(crate) fn delete(&mut self, table: Table, key: Vec<u8>) {
-        self.rows.push(Write::Delete { table, key });
+    pub(crate) fn put_encoded<V>(&mut self, row: Row<V>, value: Vec<u8>) {
+        self.rows.push(Write::Put { table: row.table, key: row.key.into_owned(), value });
+    }
+
+    pub(crate) fn delete<V>(&mut self, row: Row<V>) {
+        self.rows.push(Write::Delete { table: row.table, key: row.key.into_owned() });
+    }
+
+    /// Deletes the first rows of `span`, at most `limit`.
+    pub(crate) fn delete_first<V>(&mut self, span: &Span<V>, limit: usize) -> Result<(), StoreError> {
+        span.scan(self.view, None, limit)?.into_iter().for_each(|(row, _)| self.delete(row));
+        Ok(())
+    }
+
+    pub(crate) fn delete_all<V>(&mut self, span: Span<V>) -> Result<(), StoreError> {
+        span.keys(self.view).try_for_each(|row| row.map(|row| self.delete(row)))
     }
 
     /// Returns the state with the rows that the command has written so far.
@@ -149,7 +165,11 @@ impl<'a> ChangeSet<'a> {
         let from = self.from;
         let value = AuditRecord { number, at, previous, by, from, event, refused }.encode();
         self.audit = AuditHead { count: number, hash: certus_pki::Sha256::of(&value) };
-        self.audit_rows.push(Write::Put { table: Table::Audit, key: key::number(number), value });
+        self.audit_rows.push(Write::Put {
+            table: Table::Audit,
+            key: AUDIT.at(number).key.into_owned(),
+            value,
+        });
     }
 
     /// Returns the number of this command's audit record.
@@ -159,11 +179,7 @@ impl<'a> ChangeSet<'a> {
 
     /// Writes an admission rule.
     pub(crate) fn put_rule(&mut self, record: &crate::record::RuleRecord) {
-        self.put(
-            Table::Meta,
-            key::admission_rule(&crate::record::AdmissionRule::id_of(&record.rule.name)),
-            record,
-        );
+        self.put(ADMISSION_RULES.at(crate::record::AdmissionRule::id_of(&record.rule.name)), record);
     }
 
     /// Checks that the requesting identity is active. A command that was proposed before its sender was
@@ -193,30 +209,30 @@ impl<'a> ChangeSet<'a> {
         let not_after = record.not_after;
         let revocation = Revocation { cert, at, reason, not_after };
         let record = CertRecord { revoked: Some((at, reason)), ..record.clone() };
-        self.put(Table::Certs, key::cert(&cert), &record);
-        self.put(Table::ByKey, key::revoked_key(&record.key_hash), &cert);
+        self.put(CERTS.at(cert), &record);
+        self.put(CERTS_BY_KEY.at((REVOKED_KEY, record.key_hash)), &cert);
         self.put_revocation(revocation);
         cert
     }
 
     /// Records the revocation of a certificate of any kind, also for watchers.
     pub(crate) fn put_revocation(&mut self, revocation: Revocation) {
-        self.put(Table::Revoked, key::cert(&revocation.cert), &revocation);
+        self.put(REVOKED.at(revocation.cert), &revocation);
         if replay::has_life_cycle(&self.cluster) {
-            self.put(Table::Meta, key::revocation(revocation.not_after, &revocation.cert), &revocation);
+            self.put(REVOKED_BY_EXPIRY.at((revocation.not_after, revocation.cert)), &revocation);
         }
         self.change(Change::Revoked(revocation));
     }
 
     /// Writes a token for nodes.
     pub(crate) fn put_token(&mut self, token: &TokenRecord) {
-        self.put(Table::Tokens, key::token(&token.token), token);
+        self.put(TOKENS.at(token.token), token);
         self.index_token(token.expires_at, &token.token, token.is_live(self.at));
     }
 
     /// Writes a token for ACME accounts.
     pub(crate) fn put_service_token(&mut self, token: &ServiceToken) {
-        self.put(Table::Meta, key::service_token(&token.token), token);
+        self.put(SERVICE_TOKENS.at(token.token), token);
         self.index_token(token.expires_at, &token.token, token.is_open(self.at));
     }
 
@@ -224,8 +240,8 @@ impl<'a> ChangeSet<'a> {
     pub(crate) fn index_token(&mut self, expires_at: UnixTime, token: &TokenId, is_open: bool) {
         match (replay::has_life_cycle(&self.cluster), is_open) {
             (false, _) => {}
-            (true, true) => self.mark(Table::Meta, key::open_token(expires_at, token)),
-            (true, false) => self.delete(Table::Meta, key::open_token(expires_at, token)),
+            (true, true) => self.mark(OPEN_TOKENS.at((expires_at, token))),
+            (true, false) => self.delete(OPEN_TOKENS.at((expires_at, token))),
         }
     }
 
@@ -238,17 +254,9 @@ impl<'a> ChangeSet<'a> {
     pub(crate) fn change_life_cycle(&mut self, change: impl FnOnce(&mut LifeCycleState)) {
         if let Some(mut state) = self.cluster.life_cycle.take() {
             change(&mut state);
-            self.put(Table::Meta, META_LIFE_CYCLE.to_vec(), &state);
+            self.put(LIFE_CYCLE, &state);
             self.cluster.life_cycle = Some(state);
         }
-    }
-
-    /// Deletes all changes. A node that lacks one of them receives the whole bundle.
-    pub(crate) fn delete_changes(&mut self) -> Result<(), StoreError> {
-        walk(self.view, Table::Changes, Bound::Unbounded, Bound::Unbounded, CHUNK, |(key, _)| {
-            self.rows.push(Write::Delete { table: Table::Changes, key });
-            Ok(true)
-        })
     }
 
     /// Returns all writes, including the updated counters.
@@ -258,18 +266,18 @@ impl<'a> ChangeSet<'a> {
             || (replay::has_life_cycle(&self.cluster) && self.changes.len() > CHANGES_AT_ONCE)
         {
             epoch.revision += 1;
-            self.delete_changes()?;
+            self.delete_all(CHANGES.span())?;
         } else if self.wakes_watchers || !self.changes.is_empty() {
             epoch.revision += 1;
             let delta = Delta { epoch, changes: std::mem::take(&mut self.changes) };
-            self.put(Table::Changes, key::number(epoch.revision), &delta);
+            self.put(CHANGES.at(epoch.revision), &delta);
             if let Some(oldest) = epoch.revision.checked_sub(CHANGES_KEPT) {
-                self.delete(Table::Changes, key::number(oldest));
+                self.delete(CHANGES.at(oldest));
             }
         }
         if !self.rows.is_empty() {
             let counters = Counters { epoch, last_at: self.at };
-            self.put(Table::Meta, META_COUNTERS.to_vec(), &counters);
+            self.put(COUNTERS, &counters);
         }
         let mut rows = std::mem::take(&mut self.rows);
         rows.extend(self.into_audit_only());
@@ -280,8 +288,7 @@ impl<'a> ChangeSet<'a> {
     pub(crate) fn into_audit_only(self) -> Vec<Write> {
         let mut rows = self.audit_rows;
         if !rows.is_empty() {
-            let table = Table::Meta;
-            let key = META_AUDIT.to_vec();
+            let (table, key) = (AUDIT_HEAD.table, AUDIT_HEAD.key.into_owned());
             rows.push(Write::Put { table, key, value: self.audit.encode() });
         }
         rows

@@ -8,14 +8,14 @@ use super::{ChangeSet, withdraw};
 use crate::command::{Command, LifeCycleCommand, Reply, RotateRoot};
 use crate::plan::{Abort, require_grant};
 use crate::read::company::{self, unneeded_signatures};
-use crate::read::replay;
-use crate::read::{self, HolderKind, ends_urls, open_tasks};
+use crate::read::{self, HolderKind, ends_urls, open_tasks, replay};
 use crate::record::{
     BlockTarget, Cause, Compromise, Event, LifeCycleEvent, OpenTask, RootRotation, Task, Withdrawal,
 };
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::{META_TASK, key};
+use crate::tables::incidents::TASKS;
+use crate::tables::roots::REVOKED_SIGNATURES;
+use crate::tables::{Row, Slash};
 
 /// Updates the tasks for a command that was carried out. Compromises do that themselves.
 pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Reply) -> Result<(), Abort> {
@@ -129,7 +129,7 @@ fn doubt_revocations(
             && read::root(view, &signature.root)?.is_some_and(|root| root.active);
         let is_listed = company::adopted_signer(view, signature)?.is_some_and(|ca| !ca.key_sealed.is_empty());
         if !is_back && !is_listed && company::is_revoked(view, &signature.id())? {
-            change_set.delete(Table::Meta, key::revoked_signature(&signature.id()));
+            change_set.delete(REVOKED_SIGNATURES.at(signature.id()));
         }
     }
     Ok(has_ended.then_some(task))
@@ -298,7 +298,7 @@ pub(super) fn end(
     }
     if name == Task::RevokeSignatures.name() && !skip {
         for signature in unneeded_signatures(change_set.view, change_set.at)? {
-            change_set.mark(Table::Meta, key::revoked_signature(&signature.id()));
+            change_set.mark(REVOKED_SIGNATURES.at(signature.id()));
         }
         // The CRL of an adopted CA may have grown.
         change_set.wake_watchers();
@@ -410,7 +410,7 @@ fn open(
                 continue;
             }
             let open = OpenTask { task, cause: cause.clone(), since: change_set.at };
-            change_set.put(Table::Meta, row_of(&open), &open);
+            change_set.put(row_of(&open), &open);
         }
     }
     Ok(())
@@ -418,13 +418,13 @@ fn open(
 
 fn close(change_set: &mut ChangeSet<'_>, is_done: impl Fn(&OpenTask) -> bool) -> Result<(), Abort> {
     for open in open_tasks(change_set.view)?.into_iter().filter(is_done) {
-        change_set.delete(Table::Meta, row_of(&open));
+        change_set.delete(row_of(&open));
     }
     Ok(())
 }
 
-fn row_of(open: &OpenTask) -> Vec<u8> {
-    [META_TASK, open.task.name().as_bytes(), &[b'/', open.cause.is_planned().into()]].concat()
+fn row_of(open: &OpenTask) -> Row<OpenTask> {
+    TASKS.at((Slash(open.task.name()), open.cause.is_planned()))
 }
 
 /// Programs and URLs may have got an undone or lost root, and backups have its key.

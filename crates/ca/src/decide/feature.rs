@@ -10,12 +10,11 @@ use certus_pki::SpiffeId;
 use super::ChangeSet;
 use crate::command::Reply;
 use crate::plan::Abort;
-use crate::read::{self};
+use crate::read;
 use crate::record::Event;
 use crate::record::meta::FeaturesInUse;
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::META_FEATURES;
+use crate::tables::cluster::FEATURES;
 
 /// Puts a feature into use. `members` are the managers that confirmed the feature; a manager that joined
 /// later has not.
@@ -46,7 +45,7 @@ pub(super) fn enable(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<()
     }
     names.push(feature.to_owned());
     names.sort_unstable();
-    change_set.put(Table::Meta, META_FEATURES.to_vec(), &FeaturesInUse { names });
+    change_set.put(FEATURES, &FeaturesInUse { names });
     migration::migrate(change_set, feature)
 }
 

@@ -20,8 +20,11 @@ use crate::record::{
     RootRecord, Since,
 };
 use crate::refusal::Refusal;
-use crate::store::{Table, View};
-use crate::tables::{META_CONSTANTS, META_ROLE_IN_SUBJECT};
+use crate::store::View;
+use crate::tables::cluster::CONSTANTS;
+use crate::tables::issuers::ISSUERS;
+use crate::tables::roots::ROOTS;
+use crate::tables::settings::ROLE_IN_SUBJECT;
 
 /// The first revision. It has no changes for watchers: they start with a bundle.
 const FIRST_REVISION: u64 = 1;
@@ -63,10 +66,10 @@ pub(super) fn genesis(
     let mut change_set = ChangeSet::new(view, at, cluster)?;
     let constants =
         ClusterConstants { name: genesis.cluster.clone(), settings: genesis.settings, founded_at: at };
-    change_set.put(Table::Meta, META_CONSTANTS.to_vec(), &constants);
+    change_set.put(CONSTANTS, &constants);
     if has_role {
         // Since ever: this cluster has no certificate with a bare id.
-        change_set.put(Table::Meta, META_ROLE_IN_SUBJECT.to_vec(), &Since { at: UnixTime::default() });
+        change_set.put(ROLE_IN_SUBJECT, &Since { at: UnixTime::default() });
     }
     put_root(&mut change_set, &root, genesis.root_key_sealed.clone());
     put_issuer(&mut change_set, issuer);
@@ -150,7 +153,7 @@ fn put_root(change_set: &mut ChangeSet<'_>, root: &Root, key_sealed: Vec<u8>) {
     let der = root.der().to_vec();
     let not_after = root.not_after();
     let record = RootRecord { key_hash, der, not_after, active: true, key_sealed };
-    change_set.put(Table::Roots, key_hash.as_bytes().to_vec(), &record);
+    change_set.put(ROOTS.at(key_hash), &record);
 }
 
 pub(super) fn put_issuer(change_set: &mut ChangeSet<'_>, issuer: Certificate) -> IssuerRef {
@@ -164,7 +167,7 @@ pub(super) fn put_issuer(change_set: &mut ChangeSet<'_>, issuer: Certificate) ->
         active: true,
         added_at: change_set.at,
     };
-    change_set.put(Table::Issuers, key_hash.as_bytes().to_vec(), &record);
+    change_set.put(ISSUERS.at(key_hash), &record);
     IssuerRef { key_hash, not_after }
 }
 
@@ -212,7 +215,7 @@ fn forget_ended_issuers(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     for issuer in ended {
         change_set.change(Change::IssuerRemoved(issuer.key_hash));
         let record = IssuerRecord { active: false, ..issuer };
-        change_set.put(Table::Issuers, record.key_hash.as_bytes().to_vec(), &record);
+        change_set.put(ISSUERS.at(record.key_hash), &record);
     }
     Ok(())
 }

@@ -6,12 +6,11 @@ use super::withdrawal_rows::put_suspension;
 use super::{ChangeSet, block};
 use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{Abort, require_grant};
-use crate::read::replay;
-use crate::read::{self, Credential};
+use crate::read::{self, Credential, replay};
 use crate::record::{AccountId, Event, Incident, LifeCycleEvent, NodeState, Suspendable, Suspension};
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::Slash;
+use crate::tables::incidents::{INCIDENTS, SUSPENSIONS};
 
 /// Makes the compromise of `node` the incident of this command. A repeated report continues its incident.
 pub(super) fn open(change_set: &mut ChangeSet<'_>, node: &SpiffeId) -> Result<(), Abort> {
@@ -76,13 +75,13 @@ pub(super) fn recover(
 }
 
 pub(super) fn put(change_set: &mut ChangeSet<'_>, incident: &Incident) {
-    change_set.put(Table::Meta, key::incident(incident.number), incident);
+    change_set.put(INCIDENTS.at(incident.number), incident);
 }
 
 /// Deletes the suspensions of a rule that is set anew or removed.
 pub(super) fn forget(change_set: &mut ChangeSet<'_>, credential: Credential) -> Result<(), Abort> {
     for suspension in read::suspensions(change_set.view, credential)? {
-        change_set.delete(Table::Meta, key::suspension(credential, suspension.incident));
+        change_set.delete(SUSPENSIONS.at((Slash(credential), suspension.incident)));
     }
     Ok(())
 }

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use certus_pki::{CertId, Epoch, NodeId, Revocation, Role, Sha256, SpiffeId};
 
-pub(super) use self::rights::allowance;
 use self::rights::{Rights, after_deletion};
 use super::{ChangeSet, Overlay, Write};
 use crate::format::Document;
@@ -21,7 +20,13 @@ use crate::record::{
     RootSignatures, Withdrawal,
 };
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_BLOCK, META_JOURNAL_HEAD, META_ROOT_SIGNATURES, decode, get, key};
+use crate::tables::blocks::BLOCKS;
+use crate::tables::decode;
+use crate::tables::journal::{JOURNAL, JOURNAL_HEAD, JOURNAL_ORDER};
+use crate::tables::nodes::{CERTS, NODES, REVOKED_KEY};
+use crate::tables::roots::ROOT_SIGNATURES;
+
+pub(super) use self::rights::allowance;
 
 /// Adds the withdrawals of the command to the journal, if the cluster keeps one.
 pub(super) fn note_withdrawals(change_set: &mut ChangeSet<'_>) -> Result<(), StoreError> {
@@ -48,11 +53,11 @@ pub(super) fn withdrawals(
     let singles = single_revocations(change_set, &nodes)?;
     // A removal is no routine, and its block may end before a restore.
     for write in change_set.rows() {
-        if let Write::Put { table: Table::Meta, key: row, value } = write
-            && row.starts_with(META_BLOCK)
+        if let Write::Put { table, key, value } = write
+            && BLOCKS.suffix_of(*table, key).is_some()
             && let BlockTarget::Id(node) = decode::<Block>(Table::Meta, value)?.target
         {
-            nodes.remove(&key::node(&node)[..]);
+            nodes.remove(NODES.at(node).suffix());
         }
     }
     for write in change_set.rows() {
@@ -116,9 +121,7 @@ pub(super) fn withdrawals(
 /// Returns the company's signatures before and after `write`. They share one row.
 fn signatures_in(view: &dyn View, write: &Write) -> Result<Vec<Rights>, StoreError> {
     let after: RootSignatures = match write {
-        Write::Put { table: Table::Meta, key, value } if key == META_ROOT_SIGNATURES => {
-            decode(Table::Meta, value)?
-        }
+        Write::Put { table, key, value } if ROOT_SIGNATURES.is(*table, key) => decode(Table::Meta, value)?,
         _ => return Ok(Vec::new()),
     };
     Ok(company::on_record(view)?.iter().chain(after.iter()).map(|one| Rights::Signature(one.id())).collect())
@@ -162,7 +165,8 @@ fn single_revocations(
         let Write::Put { table: Table::Revoked, value, .. } = write else { continue };
         let revocation: Revocation = decode(Table::Revoked, value)?;
         let node = read::cert(change_set.view, &revocation.cert)?.map(|record| record.node);
-        let node = node.filter(|node| node.role != Role::Manager && !changed.contains(&key::node(node)[..]));
+        let node =
+            node.filter(|node| node.role != Role::Manager && !changed.contains(NODES.at(node).suffix()));
         found.extend(node.map(|node| (node, revocation)));
     }
     Ok(found)
@@ -170,7 +174,7 @@ fn single_revocations(
 
 /// Returns the slot beyond the ring buffer that belongs to this certificate alone.
 fn own_slot(cert: &CertId) -> u64 {
-    let hash = Sha256::of(&key::cert(cert));
+    let hash = Sha256::of(CERTS.at(cert).suffix());
     u64::from_be_bytes(std::array::from_fn(|place| hash.as_bytes()[place])).max(JOURNAL_REVOCATION_SLOTS)
 }
 
@@ -190,7 +194,7 @@ fn ended_keys(
     let ended = match write {
         Write::Put { table: Table::Nodes, key, value } => {
             let after: NodeRecord = decode(Table::Nodes, value)?;
-            let before = get::<NodeRecord>(view, Table::Nodes, key)?;
+            let before = NODES.raw(key).get(view)?;
             // An approval records an earlier admission, whose own entry has the right time.
             let is_new = after.admitted_at == now;
             if is_new && before.is_none() {
@@ -203,13 +207,13 @@ fn ended_keys(
             }
             before.filter(|before| after.state != NodeState::Active || is_new && before.admitted_at != now)
         }
-        Write::Put { table: Table::Meta, key: row, value } if row.starts_with(META_BLOCK) => {
+        Write::Put { table, key, value } if BLOCKS.suffix_of(*table, key).is_some() => {
             return match decode(Table::Meta, value)? {
                 Block { target: BlockTarget::Id(node), at, .. } if at == now => of_lost(node),
                 _ => Ok(None),
             };
         }
-        Write::Put { table: Table::ByKey, key: row, value } if row.starts_with(&[0; 32]) => {
+        Write::Put { table: Table::ByKey, key: row, value } if row.starts_with(REVOKED_KEY.as_bytes()) => {
             let revoked: CertId = decode(Table::ByKey, value)?;
             let Some(CertRecord { node, .. }) = read::cert(view, &revoked)? else { return Ok(None) };
             read::node(view, &node)?.filter(|before| before.newest == revoked)
@@ -217,7 +221,7 @@ fn ended_keys(
         _ => None,
     };
     let Some(NodeRecord { identity: node, state: NodeState::Active, .. }) = ended else { return Ok(None) };
-    let is_routine = changed.contains(&key::node(&node)[..]) && read::admission(view, &node)?.is_some();
+    let is_routine = changed.contains(NODES.at(&node).suffix()) && read::admission(view, &node)?.is_some();
     Ok((node.role != Role::Manager && !is_routine).then_some(Withdrawal::Keys { node }))
 }
 
@@ -234,31 +238,32 @@ pub(super) fn append(
     change_set.wake_watchers();
     let (view, position) = (change_set.view, change_set.next_revision());
     let size = |entry: &JournalEntry| entry.encode().len() as u64 + JOURNAL_ENTRY_OVERHEAD;
-    let row_of = |entry: &JournalEntry| key::journal(&entry.withdrawal.subject(), entry.epoch.generation);
+    let key_of = |entry: &JournalEntry| (entry.withdrawal.subject(), entry.epoch.generation);
     let mut deleted = BTreeSet::new();
     let mut delete = |change_set: &mut ChangeSet<'_>, head: &mut JournalHead, old: &JournalRow| {
-        let row = row_of(&old.entry);
-        let is_new = deleted.insert(row.clone());
+        let (subject, generation) = key_of(&old.entry);
+        let is_new = deleted.insert((subject, generation));
         if is_new {
             head.bytes = head.bytes.saturating_sub(size(&old.entry));
-            change_set.delete(Table::Meta, key::journal_order(old.position, &row));
-            change_set.delete(Table::Meta, row);
+            change_set.delete(JOURNAL_ORDER.at((old.position, subject, generation)));
+            change_set.delete(JOURNAL.at((subject, generation)));
         }
         is_new
     };
     let mut added = 0;
     for (entry, returned_by) in entries {
-        if let Some(old) = journal::row(view, &entry.withdrawal.subject(), entry.epoch.generation)? {
+        let (subject, generation) = key_of(&entry);
+        if let Some(old) = journal::row(view, &subject, generation)? {
             delete(change_set, &mut head, &old);
         }
-        let (bytes, row) = (size(&entry), row_of(&entry));
+        let bytes = size(&entry);
         if bytes > JOURNAL_ENTRY_BYTES_MAX || added + bytes > JOURNAL_BYTES_MAX {
             head.complete_from = head.complete_from.max(entry.epoch);
             continue;
         }
         added += bytes;
-        change_set.mark(Table::Meta, key::journal_order(position, &row));
-        change_set.put(Table::Meta, row, &JournalRow { entry, position, returned_by });
+        change_set.mark(JOURNAL_ORDER.at((position, subject, generation)));
+        change_set.put(JOURNAL.at((subject, generation)), &JournalRow { entry, position, returned_by });
     }
     if head.bytes + added > JOURNAL_BYTES_MAX {
         journal::walk_after(view, 0, |old| {
@@ -269,6 +274,6 @@ pub(super) fn append(
         })?;
     }
     head.bytes += added;
-    change_set.put(Table::Meta, META_JOURNAL_HEAD.to_vec(), &head);
+    change_set.put(JOURNAL_HEAD, &head);
     Ok(())
 }

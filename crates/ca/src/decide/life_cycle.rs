@@ -1,7 +1,7 @@
 //! Decides on the commands of the feature `life-cycle`.
 
 mod allowance;
-mod clock;
+pub(super) mod clock;
 mod company;
 mod compromise;
 mod issuers;
@@ -21,12 +21,14 @@ use super::incident::Confirmation;
 use super::{ChangeSet, block, checklist, restore, root_rotation, service, token, withdraw};
 use crate::command::{CreateToken, LifeCycleCommand, Reply};
 use crate::plan::{Abort, require_grant};
-use crate::read::replay;
-use crate::read::{self, Holder};
+use crate::read::{self, Holder, replay};
 use crate::record::{BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, Origin, Since, Suspendable};
 use crate::refusal::Refusal;
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_LAST_BACKUP, key};
+use crate::store::{StoreError, View};
+use crate::tables::cluster::LAST_BACKUP;
+use crate::tables::nodes::{FORGOTTEN, NODES, REVOKED_PODS};
+use crate::tables::roots::ROOT_PLACES;
+use crate::tables::tokens::ORIGINS;
 
 pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand) -> Result<Reply, Abort> {
     let by = command.by();
@@ -117,7 +119,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::EndStep { name, skip, .. } => checklist::end(change_set, name, *skip, by)?,
         LifeCycleCommand::RecordBackup { .. } => {
             change_set.require_manager(by)?;
-            change_set.put(Table::Meta, META_LAST_BACKUP.to_vec(), &Since { at: change_set.at });
+            change_set.put(LAST_BACKUP, &Since { at: change_set.at });
         }
         LifeCycleCommand::RecordRefusal { .. } => refused = Some(error_code::PERMISSION_DENIED),
         LifeCycleCommand::SetWebhook { sealed, .. } => terms::set_webhook(change_set, sealed.as_deref(), by)?,
@@ -157,7 +159,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::SetRootSignature { signature, .. } => company::set(change_set, signature.as_ref())?,
         LifeCycleCommand::PlaceRoot { place, .. } => {
             change_set.require_manager(by)?;
-            change_set.put(Table::Meta, key::root_place(&place.root), place);
+            change_set.put(ROOT_PLACES.at(place.root), place);
         }
         LifeCycleCommand::AbandonIssuer { issuer, signs_lists, .. } => {
             issuers::abandon(change_set, issuer, *signs_lists, by)?
@@ -322,7 +324,7 @@ fn readmit(change_set: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Reply
     if let Some(node) = node {
         let approval = TokenId::from(create.secret_hash);
         let origin = Origin { token: node.admitted_by.unwrap_or(approval), replaces: node.newest };
-        change_set.put(Table::Meta, key::origin(&approval), &origin);
+        change_set.put(ORIGINS.at(&approval), &origin);
     }
     Ok(reply)
 }
@@ -337,7 +339,7 @@ fn confirm_renewal(
     change_set.require_manager(by)?;
     // The worker may have renewed again.
     if let Some(record) = read::node(change_set.view, node)?.filter(|record| record.newest == *cert) {
-        change_set.put(Table::Nodes, key::node(node), &NodeRecord { previous: None, ..record });
+        change_set.put(NODES.at(node), &NodeRecord { previous: None, ..record });
     }
     Ok(Reply::Done { revision: change_set.next_epoch().revision })
 }
@@ -353,7 +355,7 @@ fn forget(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -> Res
     };
     match (record.state, read::cert(change_set.view, &record.newest)?) {
         (NodeState::Revoked { .. }, Some(newest)) => {
-            change_set.delete(Table::Meta, key::revoked_pod(newest.not_after, node))
+            change_set.delete(REVOKED_PODS.at((newest.not_after, node)))
         }
         _ => {
             // Only a joining manager has live certificates here.
@@ -367,10 +369,10 @@ fn forget(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -> Res
     match read::admission(change_set.view, node)? {
         Some(_) => {
             withdraw::origin(change_set, record)?;
-            change_set.delete(Table::Nodes, key::node(node));
+            change_set.delete(NODES.at(node));
             rules::delete_expired_tokens(change_set)?;
         }
-        None => change_set.mark(Table::Meta, key::forgotten(node)),
+        None => change_set.mark(FORGOTTEN.at(node)),
     }
     Ok(())
 }

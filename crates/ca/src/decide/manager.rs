@@ -10,12 +10,11 @@ use super::{ChangeSet, feature, incident, service, withdraw};
 use crate::command::{RegisterManager, Reply};
 use crate::limits::{ADDRESS_BYTES_MAX, MANAGERS_MAX, PAGE_MAX};
 use crate::plan::{Abort, check_not_last};
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::{Compromise, Event, IssuerRecord, ManagerRecord};
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::issuers::ISSUERS;
+use crate::tables::managers::{COMPROMISES, MANAGERS};
 
 /// Registers a manager. Always assigns a new member number, even to a manager that had one: its log is empty
 /// again, and acknowledgements made under the old number must not count for the new one.
@@ -56,7 +55,7 @@ pub(super) fn register(
     if read::compromise(change_set.view, &registration.node)?.is_some()
         && replay::has(change_set.view, Feature::Journal)?
     {
-        change_set.delete(Table::Meta, key::compromise(&registration.node));
+        change_set.delete(COMPROMISES.at(&registration.node));
     }
     let issuer = acceptable_issuer(change_set, &registration.issuer_der)?;
     let issuer = put_issuer(change_set, issuer);
@@ -145,7 +144,7 @@ pub(super) fn remove(
     let manager = read::manager(change_set.view, node)?;
     if compromised && replay::has_life_cycle(&change_set.cluster) {
         let compromise = contain_compromise(change_set, node, by)?;
-        change_set.put(Table::Meta, key::compromise(node), &compromise);
+        change_set.put(COMPROMISES.at(node), &compromise);
     }
     if let Some(manager) = &manager {
         if compromised && !replay::has_life_cycle(&change_set.cluster) {
@@ -259,13 +258,13 @@ fn distrust(change_set: &mut ChangeSet<'_>, issuers: &[Sha256]) -> Result<Vec<Sh
         change_set.change(Change::IssuerRemoved(issuer.key_hash));
         distrusted.push(issuer.key_hash);
         let record = IssuerRecord { active: false, ..issuer };
-        change_set.put(Table::Issuers, record.key_hash.as_bytes().to_vec(), &record);
+        change_set.put(ISSUERS.at(record.key_hash), &record);
     }
     Ok(distrusted)
 }
 
 fn put(change_set: &mut ChangeSet<'_>, record: &ManagerRecord) {
-    change_set.put(Table::Managers, key::number(record.member), record);
+    change_set.put(MANAGERS.at(record.member), record);
 }
 
 /// Checks that an address is `host:port` and within its limit.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 
 use super::Write;
-use crate::store::{Row, StoreError, Table, View, count_below, first_writes, scan_below};
+use crate::store::{StoreError, Table, View, count_below, first_writes, scan_below};
+use crate::tables::{Row, Span};
 
 /// A view with writes on top.
 pub(crate) struct Overlay<'a> {
@@ -25,15 +26,32 @@ impl<'a> Overlay<'a> {
         }));
     }
 
-    /// Returns the rows of `table` that were written or deleted, and whose keys begin with `prefix`.
-    pub(crate) fn written<'b>(
+    /// Returns the rows of `span` that were written, with their encoded values; `None` for a deleted row.
+    pub(crate) fn written<V>(&self, span: Span<V>) -> impl Iterator<Item = (Row<V>, Option<&[u8]>)> {
+        let to = span.to.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let rows = Vec::from_iter(self.within(span.table, Bound::Included(&span.from), to));
+        rows.into_iter().map(move |(key, value)| (span.row(key.to_vec()), value))
+    }
+
+    pub(crate) fn has_written<V>(&self, span: Span<V>) -> bool {
+        self.written(span).next().is_some()
+    }
+
+    fn within<'b>(
         &'b self,
         table: Table,
-        prefix: &'b [u8],
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
     ) -> impl Iterator<Item = (&'b [u8], Option<&'b [u8]>)> {
-        let rows = self.written.range((table, prefix.to_vec())..);
-        let rows = rows.take_while(move |((of, key), _)| *of == table && key.starts_with(prefix));
-        rows.map(|((_, key), value)| (&key[..], value.as_deref()))
+        let start = match from.map(|key| (table, key.to_vec())) {
+            Bound::Unbounded => Bound::Included((table, Vec::new())),
+            start => start,
+        };
+        let rows = self.written.range((start, Bound::Unbounded));
+        rows.take_while(move |((of, key), _)| {
+            *of == table && RangeBounds::<[u8]>::contains(&(Bound::Unbounded, to), &key[..])
+        })
+        .map(|((_, key), value)| (&key[..], value.as_deref()))
     }
 }
 
@@ -51,13 +69,12 @@ impl View for Overlay<'_> {
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
         limit: usize,
-    ) -> Result<Vec<Row>, StoreError> {
-        let is_within = |key: &[u8]| RangeBounds::<[u8]>::contains(&(from, to), key);
-        let written = first_writes(self.written(table, &[]).filter(|(key, _)| is_within(key)), limit);
+    ) -> Result<Vec<crate::store::Row>, StoreError> {
+        let written = first_writes(self.within(table, from, to), limit);
         scan_below(self.below, written, table, (from, to), limit)
     }
 
     fn rows(&self, table: Table) -> Result<u64, StoreError> {
-        count_below(self.below, self.written(table, &[]), table)
+        count_below(self.below, self.within(table, Bound::Unbounded, Bound::Unbounded), table)
     }
 }

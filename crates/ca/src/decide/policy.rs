@@ -12,8 +12,9 @@ use crate::limits::RECOVER_WITHIN_MAX;
 use crate::plan::{Abort, check_not_last};
 use crate::record::{Event, LifeCycleEvent, NodeRecord, Policy, PublicUrls};
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::{META_POLICY, META_PUBLIC_URLS, key};
+use crate::tables::cluster::PUBLIC_URLS;
+use crate::tables::nodes::NODES;
+use crate::tables::settings::POLICY;
 
 pub(super) fn set(change_set: &mut ChangeSet<'_>, policy: Policy, by: &SpiffeId) -> Result<Reply, Abort> {
     change_set.require_active(by)?;
@@ -27,7 +28,7 @@ pub(super) fn set(change_set: &mut ChangeSet<'_>, policy: Policy, by: &SpiffeId)
         let allowed = format!("{recover_within} or longer, the time to renew after expiry");
         return Err(Refusal::out_of_bounds("time until removal", allowed, after).into());
     }
-    change_set.put(Table::Meta, META_POLICY.to_vec(), &policy);
+    change_set.put(POLICY, &policy);
     change_set.audit(Some(by.clone()), change_event(policy), None);
     Ok(Reply::PolicyChanged)
 }
@@ -47,7 +48,7 @@ pub(super) fn set_public_url(
     let former = change_set.cluster.urls.current.clone();
     if former.as_ref() != url {
         let urls = PublicUrls { current: url.cloned(), former };
-        change_set.put(Table::Meta, META_PUBLIC_URLS.to_vec(), &urls);
+        change_set.put(PUBLIC_URLS, &urls);
         change_set.audit(Some(by.clone()), Event::PublicUrlChanged { url: url.cloned() }, None);
     }
     Ok(Reply::PolicyChanged)
@@ -84,7 +85,7 @@ pub(super) fn set_grant(
     if grant < Grant::Admin {
         check_not_last(change_set.view, &record)?;
     }
-    change_set.put(Table::Nodes, key::node(node), &NodeRecord { grant, ..record });
+    change_set.put(NODES.at(node), &NodeRecord { grant, ..record });
     super::withdraw::tokens_above(change_set, node, grant)?;
     // She could log in with such a token, and have the former grant again.
     if grant < record.grant && change_set.has_safe_defaults()? {

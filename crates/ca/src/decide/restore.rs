@@ -1,23 +1,25 @@
 //! Begins a new generation, after a restore from a backup or a recovery with one manager, and revokes unknown
 //! certificates that appear afterwards.
 
-use std::ops::Bound;
-
 use certus_pki::{Epoch, Feature, Reason, SpiffeId, UnixTime};
 
 use super::{ChangeSet, feature, withdraw};
 use crate::command::{BeginGeneration, Reply, UnrecordedCert};
-use crate::limits::{CHUNK, GENERATION_MAX};
+use crate::limits::GENERATION_MAX;
 use crate::plan::Abort;
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::meta::Counters;
 use crate::record::{
     CertRecord, Event, Hold, IssueReason, ManagerRecord, NodeState, Restore, Since, Task, TokenRecord,
 };
 use crate::refusal::Refusal;
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_COUNTERS, META_LAST_BACKUP, decode, key, walk};
+use crate::store::{StoreError, View};
+use crate::tables::Nul;
+use crate::tables::cluster::{CHANGES, COUNTERS, LAST_BACKUP};
+use crate::tables::journal::RESTORES;
+use crate::tables::managers::MANAGERS;
+use crate::tables::nodes::{CERTS_BY_EXPIRY, CERTS_BY_NODE};
+use crate::tables::tokens::TOKENS;
 
 pub(super) fn begin(change_set: &mut ChangeSet<'_>, begin: &BeginGeneration) -> Result<Reply, Abort> {
     let current = change_set.cluster.epoch.generation;
@@ -80,14 +82,14 @@ fn enter_generation(
                 misused_by: Vec::new(),
             },
         };
-        change_set.put(Table::Meta, key::restore(generation), &restore);
+        change_set.put(RESTORES.at(generation), &restore);
     }
     let Some(made_at) = backup_made_at else {
         change_set.audit(Some(by.clone()), Event::Recovered { from, to }, None);
         return Ok(Reply::Recovered { epoch: to });
     };
     if replay::has_life_cycle(&change_set.cluster) {
-        change_set.put(Table::Meta, META_LAST_BACKUP.to_vec(), &Since { at: made_at });
+        change_set.put(LAST_BACKUP, &Since { at: made_at });
     }
     let tokens = revoke_all_tokens(change_set)?;
     withdraw::tokens(change_set, |token| matches!(token, read::AnyToken::Service(_)))?;
@@ -131,10 +133,10 @@ pub(super) fn unused_revision(change_set: &ChangeSet<'_>) -> u64 {
 fn begin_generation(change_set: &mut ChangeSet<'_>, generation: u64) -> Result<Epoch, Abort> {
     let epoch = Epoch { generation, revision: unused_revision(change_set) };
     // Changes are never sent across generations.
-    change_set.delete_changes()?;
+    change_set.delete_all(CHANGES.span())?;
     change_set.cluster.epoch = epoch;
     // Written even if nothing else is.
-    change_set.put(Table::Meta, META_COUNTERS.to_vec(), &Counters { epoch, last_at: change_set.at });
+    change_set.put(COUNTERS, &Counters { epoch, last_at: change_set.at });
     Ok(change_set.next_epoch())
 }
 
@@ -151,19 +153,14 @@ fn remove_other_managers(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Resul
             withdraw::node(change_set, &node, Reason::CessationOfOperation)?;
         }
         let record = ManagerRecord { removed_at: Some(change_set.at), ..manager };
-        change_set.put(Table::Managers, key::number(record.member), &record);
+        change_set.put(MANAGERS.at(record.member), &record);
     }
     Ok(())
 }
 
 /// Revokes every token: what happened to them after the backup is unknown.
 fn revoke_all_tokens(change_set: &mut ChangeSet<'_>) -> Result<u64, Abort> {
-    let mut live = Vec::new();
-    walk(change_set.view, Table::Tokens, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
-        let token: TokenRecord = decode(Table::Tokens, &value)?;
-        live.extend(token.revoked_at.is_none().then_some(token));
-        Ok(true)
-    })?;
+    let live = TOKENS.span().filter(change_set.view, |token| token.revoked_at.is_none())?;
     let count = live.len() as u64;
     for token in live {
         change_set.put_token(&TokenRecord { revoked_at: Some(change_set.at), ..token });
@@ -209,7 +206,7 @@ pub(super) fn put_revoked(change_set: &mut ChangeSet<'_>, unrecorded: &Unrecorde
         how: IssueReason::Unrecorded,
         revoked: None,
     };
-    change_set.mark(Table::ByExpiry, key::by_expiry(not_after, &cert));
-    change_set.mark(Table::ByNode, key::by_node(&node, at, &cert));
+    change_set.mark(CERTS_BY_EXPIRY.at((not_after, cert)));
+    change_set.mark(CERTS_BY_NODE.at((Nul(&node), at, cert)));
     change_set.revoke(&record, reason);
 }

@@ -6,30 +6,26 @@
 //! was never used, and records the gap: a node that reports a revision in it reveals that older data were
 //! restored.
 
-use std::ops::Bound;
-
 use certus_pki::{Delta, SpiffeId};
 
 use super::ChangeSet;
 use super::restore::unused_revision;
 use crate::command::Reply;
-use crate::limits::CHUNK;
 use crate::plan::Abort;
 use crate::record::Event;
 use crate::record::meta::Counters;
-use crate::store::Table;
-use crate::tables::{META_RESUMED, key, walk};
+use crate::tables::cluster::{CHANGES, RESUMED};
 
 pub(super) fn resume(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<Reply, Abort> {
     change_set.require_manager(by)?;
     let from = change_set.cluster.epoch;
     let to = certus_pki::Epoch { revision: unused_revision(change_set), ..from };
     // Only later changes are sent as deltas. A node that lacks an earlier one receives the whole bundle.
-    change_set.delete_changes()?;
-    change_set.put(Table::Changes, key::number(to.revision), &Delta { epoch: to, changes: Vec::new() });
+    change_set.delete_all(CHANGES.span())?;
+    change_set.put(CHANGES.at(to.revision), &Delta { epoch: to, changes: Vec::new() });
     delete_oldest_gaps(change_set)?;
     let before = Counters { epoch: from, last_at: change_set.cluster.last_at };
-    change_set.put(Table::Meta, key::resumed(to.revision), &before);
+    change_set.put(RESUMED.at(to.revision), &before);
     change_set.cluster.epoch = to;
     change_set.audit(Some(by.clone()), Event::Resumed { from, to }, None);
     Ok(Reply::Resumed { epoch: to })
@@ -37,19 +33,8 @@ pub(super) fn resume(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<Re
 
 /// Deletes the oldest gaps, to make room for one more.
 fn delete_oldest_gaps(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    let mut kept = Vec::new();
-    let end = key::after_prefix(META_RESUMED);
-    let from = Bound::Included(META_RESUMED);
-    let to = Bound::Excluded(&end[..]);
-    walk(change_set.view, Table::Meta, from, to, CHUNK, |(key, _)| {
-        kept.push(key);
-        Ok(true)
-    })?;
-    let surplus = (kept.len() + 1).saturating_sub(GAPS_KEPT);
-    for key in kept.into_iter().take(surplus) {
-        change_set.delete(Table::Meta, key);
-    }
-    Ok(())
+    let kept = RESUMED.span().all(change_set.view)?.len();
+    Ok(change_set.delete_first(&RESUMED.span(), (kept + 1).saturating_sub(GAPS_KEPT))?)
 }
 
 /// The number of recorded gaps: a node can reveal restored data over this many starts.

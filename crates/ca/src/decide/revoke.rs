@@ -5,12 +5,10 @@ use certus_pki::{CertId, Change, Directive, Feature, Grant, Reason, Role, Spiffe
 use super::{ChangeSet, adopt, block, service, withdraw};
 use crate::command::{Reply, Target};
 use crate::plan::{Abort, check_not_last};
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::{BlockTarget, Event, NodeRecord, NodeState};
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::nodes::FORGOTTEN;
 
 pub(super) fn revoke(
     change_set: &mut ChangeSet<'_>,
@@ -54,7 +52,7 @@ fn revoke_node(
         && !replay::has_life_cycle(&change_set.cluster)
         && replay::has(change_set.view, Feature::ClusterPolicy)?
     {
-        change_set.mark(Table::Meta, key::forgotten(node));
+        change_set.mark(FORGOTTEN.at(node));
     }
     change_set.audit(Some(by.clone()), Event::NodeRevoked { node: node.clone(), reason }, None);
     Ok(Reply::Revoked { node: node.clone(), certs, revision: change_set.next_revision() })

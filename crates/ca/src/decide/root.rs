@@ -8,11 +8,10 @@ use super::{ChangeSet, root_rotation, withdraw};
 use crate::command::Reply;
 use crate::limits::ROOT_KEY_SEALED_MAX;
 use crate::plan::Abort;
-use crate::read::replay;
-use crate::read::{self, IssuerPurpose, IssuerState, IssuerView};
+use crate::read::{self, IssuerPurpose, IssuerState, IssuerView, replay};
 use crate::record::{Event, RootRecord};
 use crate::refusal::Refusal;
-use crate::store::Table;
+use crate::tables::roots::ROOTS;
 
 pub(super) fn take_offline(
     change_set: &mut ChangeSet<'_>,
@@ -100,5 +99,5 @@ fn active_root(change_set: &ChangeSet<'_>, root: &Sha256) -> Result<RootRecord, 
 }
 
 fn put(change_set: &mut ChangeSet<'_>, record: RootRecord) {
-    change_set.put(Table::Roots, record.key_hash.as_bytes().to_vec(), &record);
+    change_set.put(ROOTS.at(record.key_hash), &record);
 }

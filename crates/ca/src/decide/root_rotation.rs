@@ -10,12 +10,11 @@ use super::{ChangeSet, withdraw};
 use crate::command::{Reply, RotateRoot};
 use crate::limits::{CROSS_CERTIFICATES_MAX, FORMER_ROOTS_MAX, ROOT_KEY_SEALED_MAX};
 use crate::plan::Abort;
-use crate::read::replay;
-use crate::read::{self, AnyToken, company};
+use crate::read::{self, AnyToken, company, replay};
 use crate::record::{ChainRoot, Event, IssuerRecord, RootRecord, RootRotation};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table};
-use crate::tables::{META_ROOT_ROTATION, key};
+use crate::tables::roots::{FOLLOWED_ROOTS, FORMER_ROOTS, HELD_ROOTS, ROOT_ROTATION, ROOTS, UNDONE_ROOTS};
 
 /// Begins a root rotation. The new root signs from now on. Unless the current root is compromised, it stays
 /// trusted until the rotation is finished.
@@ -147,7 +146,7 @@ pub(super) fn end_former_root(change_set: &mut ChangeSet<'_>, signing: &Sha256) 
 pub(super) fn finish_soon(change_set: &mut ChangeSet<'_>, signing: &Sha256) -> Result<(), Abort> {
     let (rotation, _) = unfinished_rotation(change_set, signing)?;
     let rotation = RootRotation { finish_at: rotation.finish_at.min(change_set.at), ..rotation };
-    change_set.put(Table::Meta, META_ROOT_ROTATION.to_vec(), &rotation);
+    change_set.put(ROOT_ROTATION, &rotation);
     Ok(())
 }
 
@@ -164,11 +163,11 @@ pub(super) fn hold(
         if read::root(view, root)?.is_some() {
             return Err(Refusal::AlreadyExists { what: format!("root {}", root.short()) }.into());
         }
-        change_set.mark(Table::Meta, key::held_root(root));
+        change_set.mark(HELD_ROOTS.at(root));
         return Ok(());
     }
     let (rotation, _) = unfinished_rotation(change_set, root)?;
-    change_set.delete(Table::Meta, key::held_root(root));
+    change_set.delete(HELD_ROOTS.at(root));
     let signatures = company::root_signatures(view)?;
     let roots = company::roots_for_chains(view, &signatures, Some(&rotation), false, change_set.at)?;
     change_set.change(Change::RootsReplaced(roots));
@@ -186,7 +185,7 @@ pub(super) fn record_followers(
     unfinished_rotation(change_set, root)?;
     let followed = ChainRoot { root_id: signing_root(change_set)?.key_id() };
     for worker in workers {
-        change_set.put(Table::Meta, key::followed_root(worker), &followed);
+        change_set.put(FOLLOWED_ROOTS.at(worker), &followed);
     }
     Ok(())
 }
@@ -223,11 +222,7 @@ pub(super) fn undo(change_set: &mut ChangeSet<'_>, signing: &Sha256, by: &Spiffe
         let undone_id = undone.key_id();
         retire_by_plan(change_set, undone);
         if replay::has_life_cycle(&change_set.cluster) {
-            change_set.put(
-                Table::Meta,
-                key::undone_root(&undone_id),
-                &ChainRoot { root_id: former.key_id() },
-            );
+            change_set.put(UNDONE_ROOTS.at(&undone_id), &ChainRoot { root_id: former.key_id() });
         }
     }
     put_rotation(change_set, &rotation)?;
@@ -404,14 +399,14 @@ fn retire(change_set: &mut ChangeSet<'_>, record: RootRecord) {
 }
 
 fn put_root(change_set: &mut ChangeSet<'_>, record: &RootRecord) {
-    change_set.put(Table::Roots, record.key_hash.as_bytes().to_vec(), record);
+    change_set.put(ROOTS.at(record.key_hash), record);
 }
 
 /// Records that managers now seal the data key in the name of `root`, which was brought online.
 pub(super) fn set_data_key(change_set: &mut ChangeSet<'_>, root: &Sha256) -> Result<(), Abort> {
     if let Some(rotation) = read::root_rotation(change_set.view)? {
         let rotation = RootRotation { data_key: *root, ..rotation };
-        change_set.put(Table::Meta, META_ROOT_ROTATION.to_vec(), &rotation);
+        change_set.put(ROOT_ROTATION, &rotation);
     }
     Ok(())
 }
@@ -420,7 +415,7 @@ pub(super) fn set_data_key(change_set: &mut ChangeSet<'_>, root: &Sha256) -> Res
 pub(super) fn put_rotation(change_set: &mut ChangeSet<'_>, rotation: &RootRotation) -> Result<(), Abort> {
     let signatures = company::root_signatures(change_set.view)?;
     let roots = company::distributed_roots(change_set.view, &signatures, Some(rotation), change_set.at)?;
-    change_set.put(Table::Meta, META_ROOT_ROTATION.to_vec(), rotation);
+    change_set.put(ROOT_ROTATION, rotation);
     change_set.change(Change::RootsReplaced(roots));
     Ok(())
 }
@@ -434,7 +429,7 @@ fn revoke_tokens(change_set: &mut ChangeSet<'_>, matches: impl Fn(&Sha256) -> bo
 /// served.
 fn retire_by_plan(change_set: &mut ChangeSet<'_>, record: RootRecord) {
     if replay::has_life_cycle(&change_set.cluster) {
-        change_set.mark(Table::Meta, key::former_root(&record.key_hash));
+        change_set.mark(FORMER_ROOTS.at(record.key_hash));
     }
     retire(change_set, record);
 }
@@ -442,7 +437,7 @@ fn retire_by_plan(change_set: &mut ChangeSet<'_>, record: RootRecord) {
 /// Withdraws what is left after a compromised root. Former roots lead to it, so their CRLs end too.
 fn contain_compromise(change_set: &mut ChangeSet<'_>) -> Result<u64, Abort> {
     for root in read::roots(change_set.view)? {
-        change_set.delete(Table::Meta, key::former_root(&root.key_hash));
+        change_set.delete(FORMER_ROOTS.at(root.key_hash));
     }
     // A disk or a backup that has the root's key has these keys too.
     withdraw::issuers(change_set, |issuer| issuer.was_shared)?;

@@ -19,15 +19,16 @@ use crate::command::{
 };
 use crate::limits::{CONTACT_BYTES_MAX, CONTACTS_MAX};
 use crate::plan::{Abort, charge, existing_account, open_account};
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::{
     AccountId, ChainRoot, Event, ServiceAccount, ServiceCert, ServiceEvent, ServiceIssuer, ServiceToken,
     Suspendable, TokenOptions,
 };
 use crate::refusal::{Refusal, ServiceRefusal};
 use crate::store::{StoreError, Table};
-use crate::tables::key;
+use crate::tables::apps::{ACCOUNTS, ACCOUNTS_BY_KEY, CHAIN_ROOTS, SERVICE_CERTS};
+use crate::tables::issuers::SERVICE_ISSUERS;
+use crate::tables::tokens::TOKEN_OPTIONS;
 
 pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &ServiceCommand) -> Result<Reply, Abort> {
     let reply = match command {
@@ -38,7 +39,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &ServiceCommand) 
         }
         ServiceCommand::CreateTokenWith { create, options, until_revoked } => {
             let reply = create_token(change_set, create, options, *until_revoked)?;
-            change_set.put(Table::Meta, key::token_options(&create.token), options);
+            change_set.put(TOKEN_OPTIONS.at(create.token), options);
             audit(change_set, &create.by, token_created_with(create, options, *until_revoked));
             reply
         }
@@ -245,7 +246,7 @@ fn add_issuer(change_set: &mut ChangeSet<'_>, der: &[u8], by: &SpiffeId) -> Resu
         active: true,
         added_at: known.map_or(change_set.at, |known| known.added_at),
     };
-    change_set.put(Table::Meta, key::service_issuer(&key_hash), &record);
+    change_set.put(SERVICE_ISSUERS.at(key_hash), &record);
     audit(change_set, by, ServiceEvent::IssuerAdded { fingerprint: Sha256::of(der) });
     Ok(ServiceReply::IssuerAdded { key_hash })
 }
@@ -257,9 +258,9 @@ fn remember_chains(change_set: &mut ChangeSet<'_>, former: &Certificate) -> Resu
     let root = ChainRoot { root_id: former.authority_key_id.clone().unwrap_or_default() };
     let issuer = former.key_hash();
     for cert in read::live_service_certs(change_set.view, change_set.at)? {
-        let row = key::chain_root(&cert.cert);
-        if cert.cert.issuer == issuer && change_set.view.get(Table::Meta, &row)?.is_none() {
-            change_set.put(Table::Meta, row, &root);
+        let row = CHAIN_ROOTS.at(cert.cert);
+        if cert.cert.issuer == issuer && !row.exists(change_set.view)? {
+            change_set.put(row, &root);
         }
     }
     Ok(())
@@ -275,7 +276,7 @@ pub(super) fn distrust_issuers(
         |issuer: &ServiceIssuer| issuer.active && issuer.manager == *manager && issuer.added_at <= removed_at;
     for issuer in read::service_issuers(change_set.view)?.into_iter().filter(of_it) {
         let record = ServiceIssuer { active: false, ..issuer };
-        change_set.put(Table::Meta, key::service_issuer(&record.key_hash), &record);
+        change_set.put(SERVICE_ISSUERS.at(record.key_hash), &record);
     }
     Ok(())
 }
@@ -316,8 +317,8 @@ fn create_account(
         day_count: 0,
     };
     change_set.put_service_token(&record);
-    change_set.put(Table::Meta, key::service_account(&id), &account);
-    change_set.put(Table::Meta, key::service_account_key(&key_hash), &id);
+    change_set.put(ACCOUNTS.at(&id), &account);
+    change_set.put(ACCOUNTS_BY_KEY.at(key_hash), &id);
     audit(change_set, by, ServiceEvent::AccountCreated { token: *token, account: Some(id) });
     Ok(ServiceReply::Account { account: id, created: true })
 }
@@ -351,8 +352,8 @@ fn change_account(
             if let Some(account) = open_account_with(change_set, &public_key.hash())? {
                 return Err(ServiceRefusal::KeyInUse { account }.into());
             }
-            change_set.delete(Table::Meta, key::service_account_key(&account.public_key.hash()));
-            change_set.put(Table::Meta, key::service_account_key(&public_key.hash()), id);
+            change_set.delete(ACCOUNTS_BY_KEY.at(account.public_key.hash()));
+            change_set.put(ACCOUNTS_BY_KEY.at(public_key.hash()), id);
             account.public_key = public_key.clone();
         }
         AccountChange::Contacts(contacts) => {
@@ -361,7 +362,7 @@ fn change_account(
         }
         AccountChange::Deactivate => account.deactivated_at = Some(change_set.at),
     }
-    change_set.put(Table::Meta, key::service_account(id), &account);
+    change_set.put(ACCOUNTS.at(id), &account);
     audit(change_set, by, account_event(*id, change));
     Ok(ServiceReply::Account { account: *id, created: false })
 }
@@ -388,7 +389,7 @@ fn request_renewal(
     change_set.require_active(by)?;
     let record =
         ServiceCert { renewal_requested_at: Some(change_set.at), ..existing_cert(change_set, cert)? };
-    change_set.put(Table::Meta, key::service_cert(cert), &record);
+    change_set.put(SERVICE_CERTS.at(cert), &record);
     if record.holder.parent().is_some() {
         change_set.wake_watchers();
     }

@@ -6,12 +6,11 @@ use certus_pki::{Feature, Grant, Role, San, SpiffeId, TokenId};
 use super::{ChangeSet, block, service};
 use crate::command::{CreateToken, Reply};
 use crate::plan::{Abort, check_company_names, check_confirmed, require_grant};
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::{BlockTarget, Event, LifeCycleEvent, NodeRecord, TokenRecord, TokenSubject};
 use crate::refusal::Refusal;
-use crate::store::{StoreError, Table, View};
-use crate::tables::key;
+use crate::store::{StoreError, View};
+use crate::tables::tokens::HAND_OVERS;
 
 pub(super) fn create(change_set: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Reply, Abort> {
     let creator = change_set.require_active(&create.by)?;
@@ -70,7 +69,7 @@ pub(super) fn hand_over(
     block::check_target(change_set, &BlockTarget::Subject(subject.clone()))?;
     let reply = create(change_set, new)?;
     let token = TokenId::from(new.secret_hash);
-    change_set.put(Table::Meta, key::hand_over(&token), subject);
+    change_set.put(HAND_OVERS.at(&token), subject);
     let event = LifeCycleEvent::HandOverAllowed { token, subject: subject.clone() };
     change_set.audit(Some(new.by.clone()), Event::LifeCycle(event), None);
     Ok(reply)

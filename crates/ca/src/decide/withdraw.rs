@@ -10,20 +10,24 @@ use certus_pki::{
     CertId, Change, Directive, Feature, Grant, Reason, Revocation, Role, San, Sha256, SpiffeId,
 };
 
-pub(super) use self::exposed_tokens::{account_token, exposed_tokens, join_tokens};
-pub(super) use self::issuers::{
-    issuer, issuers, recover_issuer_certs, remember_issuer_cert, unshare_keys_for_nodes,
-};
 use super::{ChangeSet, withdrawal_rows};
 use crate::plan::Abort;
-use crate::read::replay;
-use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit};
+use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit, replay};
 use crate::record::{
     Admission, AdmissionRule, Block, BlockTarget, CertOrigin, NodeRecord, NodeState, Receipt, RuleRecord,
     ServiceAccount, ServiceCert, ServiceToken, Since, TokenRecord, WorkloadRule,
 };
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::Slash;
+use crate::tables::apps::{REVOKED_SERVICE_KEYS, SERVICE_CERTS, SUSPENDED_ACCOUNTS, WORKLOAD_RULES};
+use crate::tables::cluster::LAST_BACKUP;
+use crate::tables::journal::RECEIPTS;
+use crate::tables::nodes::{DUE, NODES, REVOKED_PODS};
+use crate::tables::rules::{ADMISSIONS, ADMITTED_UNTIL};
+
+pub(super) use self::exposed_tokens::{account_token, exposed_tokens, join_tokens};
+pub(super) use self::issuers::{
+    issuer, issuers, recover_issuer_certs, remember_issuer_cert, unshare_keys_for_nodes,
+};
 
 /// Revokes a node with all its certificates, notifies it, and blocks it.
 pub(super) fn node(
@@ -81,7 +85,7 @@ pub(super) fn revoke_nodes(
             && Holder::of_node(change_set.view, record.clone())?.kind() == HolderKind::Pod
             && let Some(newest) = read::cert(change_set.view, &record.newest)?
         {
-            change_set.mark(Table::Meta, key::revoked_pod(newest.not_after, &record.identity));
+            change_set.mark(REVOKED_PODS.at((newest.not_after, &record.identity)));
         }
     }
     if replay::has_life_cycle(&change_set.cluster) && !records.is_empty() {
@@ -147,21 +151,17 @@ pub(super) fn release(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Re
     let Some((admission, newest)) = admission.zip(read::cert(change_set.view, &record.newest)?) else {
         return Ok(false);
     };
-    change_set.put(
-        Table::Meta,
-        key::admission(&record.identity),
-        &Admission { is_released: true, ..admission },
-    );
-    change_set.mark(Table::Meta, key::admitted_until(newest.not_after, &record.identity));
+    change_set.put(ADMISSIONS.at(&record.identity), &Admission { is_released: true, ..admission });
+    change_set.mark(ADMITTED_UNTIL.at((newest.not_after, &record.identity)));
     Ok(true)
 }
 
 /// Deletes the rows which say that a rule has admitted a node.
 pub(super) fn origin(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Result<(), Abort> {
     if read::admission(change_set.view, &record.identity)?.is_some() {
-        change_set.delete(Table::Meta, key::admission(&record.identity));
+        change_set.delete(ADMISSIONS.at(&record.identity));
         if let Some(newest) = read::cert(change_set.view, &record.newest)? {
-            change_set.delete(Table::Meta, key::admitted_until(newest.not_after, &record.identity));
+            change_set.delete(ADMITTED_UNTIL.at((newest.not_after, &record.identity)));
         }
     }
     Ok(())
@@ -187,13 +187,13 @@ pub(super) fn end_record(
     reason: Reason,
 ) -> Result<(), Abort> {
     if let Some(newest) = read::cert(change_set.view, &record.newest)? {
-        change_set.delete(Table::Due, key::due(newest.renew_by, &record.identity));
+        change_set.delete(DUE.at((newest.renew_by, &record.identity)));
         if read::admission(change_set.view, &record.identity)?.is_some() {
-            change_set.delete(Table::Meta, key::admitted_until(newest.not_after, &record.identity));
+            change_set.delete(ADMITTED_UNTIL.at((newest.not_after, &record.identity)));
         }
     }
     let state = NodeState::Revoked { at: change_set.at, reason };
-    change_set.put(Table::Nodes, key::node(&record.identity), &NodeRecord { state, ..record.clone() });
+    change_set.put(NODES.at(&record.identity), &NodeRecord { state, ..record.clone() });
     dependents(change_set, &record.identity, reason)
 }
 
@@ -239,7 +239,7 @@ pub(super) fn unrecorded(
         let Receipt { node, cert, not_after, .. } = receipt;
         if change_set.revoked_dependents.insert(cert) {
             change_set.put_revocation(Revocation { cert, at: change_set.at, reason, not_after });
-            change_set.delete(Table::Meta, key::receipt(&node, &cert));
+            change_set.delete(RECEIPTS.at((Slash(&node), cert)));
             certs.push(cert);
         }
     }
@@ -285,13 +285,9 @@ pub(super) fn service_cert(change_set: &mut ChangeSet<'_>, record: ServiceCert, 
     let at = change_set.at;
     let not_after = record.not_after;
     if reason == Reason::KeyCompromise {
-        change_set.put(Table::Meta, key::service_revoked_key(&record.key_hash), &cert);
+        change_set.put(REVOKED_SERVICE_KEYS.at(record.key_hash), &cert);
     }
-    change_set.put(
-        Table::Meta,
-        key::service_cert(&cert),
-        &ServiceCert { revoked: Some((at, reason)), ..record },
-    );
+    change_set.put(SERVICE_CERTS.at(cert), &ServiceCert { revoked: Some((at, reason)), ..record });
     change_set.put_revocation(Revocation { cert, at, reason, not_after });
 }
 
@@ -375,7 +371,7 @@ pub(super) fn accounts(
             withdrawal_rows::suspend(change_set, credential);
         }
         if permit == Permit::Open {
-            change_set.put(Table::Meta, key::suspended(&account.id), &Since { at: change_set.at });
+            change_set.put(SUSPENDED_ACCOUNTS.at(&account.id), &Since { at: change_set.at });
         }
     }
     Ok(())
@@ -389,7 +385,7 @@ pub(super) fn rules(
     for rule in read::workload_rules(change_set.view, None)?.into_iter().filter(matches) {
         withdrawal_rows::suspend(change_set, Credential::Rule(rule.id()));
         let suspended_at = rule.suspended_at.or(Some(change_set.at));
-        change_set.put(Table::Meta, key::workload_rule(&rule.id()), &WorkloadRule { suspended_at, ..rule });
+        change_set.put(WORKLOAD_RULES.at(rule.id()), &WorkloadRule { suspended_at, ..rule });
     }
     Ok(())
 }
@@ -397,7 +393,7 @@ pub(super) fn rules(
 /// Notes that no backup so far can be used: it has keys that a thief has too.
 pub(super) fn backups(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     if replay::has(change_set.view, Feature::Journal)? {
-        change_set.delete(Table::Meta, crate::tables::META_LAST_BACKUP.to_vec());
+        change_set.delete(LAST_BACKUP);
     }
     Ok(())
 }

@@ -4,11 +4,11 @@ use certus_pki::{Feature, Reason, SpiffeId};
 
 use super::ChangeSet;
 use crate::plan::Abort;
-use crate::read::replay;
-use crate::read::{self, Credential};
+use crate::read::{self, Credential, replay};
 use crate::record::{Block, BlockTarget, Suspension};
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::Slash;
+use crate::tables::blocks::{BLOCKED_SUBJECTS, BLOCKS};
+use crate::tables::incidents::SUSPENSIONS;
 
 /// Returns the block for an id that the current command sets; `None` without the feature.
 pub(super) fn block_for_id(
@@ -24,15 +24,14 @@ pub(super) fn block_for_id(
 }
 
 pub(super) fn put_block(change_set: &mut ChangeSet<'_>, block: &Block) {
-    let row = key::block(&block.target);
     for subject in &block.subjects {
-        change_set.mark(Table::Meta, [key::blocks_of_subject(subject), row.clone()].concat());
+        change_set.mark(BLOCKED_SUBJECTS.at((Slash(subject), BLOCKS.at(&block.target))));
     }
-    change_set.put(Table::Meta, row, block);
+    change_set.put(BLOCKS.at(&block.target), block);
 }
 
 pub(super) fn put_suspension(change_set: &mut ChangeSet<'_>, credential: Credential, suspension: Suspension) {
-    change_set.put(Table::Meta, key::suspension(credential, suspension.incident), &suspension);
+    change_set.put(SUSPENSIONS.at((Slash(credential), suspension.incident)), &suspension);
 }
 
 /// Records that the incident of this command suspends `credential`.

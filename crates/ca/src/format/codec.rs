@@ -1,17 +1,12 @@
-//! Encodes and decodes fields: primitive types and the types of `pki`.
+//! Encodes and decodes fields of primitive types.
 //!
 //! Lengths in the input are not trusted: memory is allocated only for bytes that are present.
 
-use std::net::IpAddr;
-
-use certus_pki::{
-    CertId, ClusterName, Epoch, Grant, Lifetime, NodeId, PublicKey, PublicUrl, Reason, Role, San, Serial,
-    Sha256, SpiffeId, TokenId, UnixTime,
-};
+use std::fmt::Display;
+use std::str::FromStr;
 
 use super::Malformed;
 use crate::limits::{BYTES_MAX, ITEMS_MAX};
-use crate::record::IpRange;
 
 /// A value with a persisted encoding.
 pub(crate) trait Persist: Sized {
@@ -50,6 +45,16 @@ impl Writer {
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.length(bytes.len());
         self.raw(bytes);
+    }
+
+    /// Writes the field that the version `since` has appended. A value's version is that of its last present field, so
+    /// only the earlier ones need a flag.
+    pub(crate) fn appended<T: Persist>(&mut self, field: &Option<T>, since: u8, version: u8) {
+        match field {
+            _ if since < version => field.write(self),
+            Some(value) => value.write(self),
+            None => {}
+        }
     }
 
     pub(crate) fn into_bytes(self) -> Vec<u8> {
@@ -97,6 +102,19 @@ impl<'a> Reader<'a> {
     pub(crate) fn text(&mut self, what: &'static str) -> Result<&'a str, Malformed> {
         let value = |error: std::str::Utf8Error| Malformed::Value { what, why: error.to_string() };
         std::str::from_utf8(self.bytes(what)?).map_err(value)
+    }
+
+    /// Reads a value that is stored as text.
+    pub(crate) fn parsed<T: FromStr<Err: Display>>(&mut self, what: &'static str) -> Result<T, Malformed> {
+        self.text(what)?.parse().map_err(|error: T::Err| Malformed::Value { what, why: error.to_string() })
+    }
+
+    /// Reads what [`Writer::appended`] has written.
+    pub(crate) fn appended<T: Persist>(&mut self, since: u8, version: u8) -> Result<Option<T>, Malformed> {
+        match since < version {
+            true => Persist::read(self),
+            false => (since == version).then(|| T::read(self)).transpose(),
+        }
     }
 
     pub(crate) fn end(&self) -> Result<(), Malformed> {
@@ -204,187 +222,16 @@ impl<A: Persist, B: Persist> Persist for (A, B) {
     }
 }
 
-/// Implements [`Persist`] for a struct, with its fields in the given order.
-macro_rules! persist_struct {
-    ($($name:ident { $($field:ident),* $(,)? })*) => {$(
-        impl $crate::format::Persist for $name {
-            fn write(&self, out: &mut $crate::format::Writer) {
-                $($crate::format::Persist::write(&self.$field, out);)*
-            }
-
-            fn read(from: &mut $crate::format::Reader<'_>) -> Result<Self, $crate::format::Malformed> {
-                Ok($name { $($field: $crate::format::Persist::read(from)?),* })
-            }
-        }
-    )*};
-}
-pub(crate) use persist_struct;
-
-/// Implements [`Persist`] for an enum: a one-byte tag, then the fields of the variant in the given order.
-macro_rules! persist_enum {
-    ($name:ident, $what:literal {
-        $($tag:literal = $variant:ident $({ $($field:ident),* })? $(($inner:ident))?;)*
-    }) => {
-        impl $crate::format::Persist for $name {
-            fn write(&self, out: &mut $crate::format::Writer) {
-                match self {
-                    $($name::$variant $({ $($field),* })? $(($inner))? => {
-                        out.byte($tag);
-                        $($($crate::format::Persist::write($field, out);)*)?
-                        $($crate::format::Persist::write($inner, out);)?
-                    })*
-                }
-            }
-
-            fn read(from: &mut $crate::format::Reader<'_>) -> Result<Self, $crate::format::Malformed> {
-                match from.byte($what)? {
-                    $($tag => Ok($name::$variant
-                        $({ $($field: $crate::format::Persist::read(from)?),* })?
-                        $(({ let $inner = $crate::format::Persist::read(from)?; $inner }))?
-                    ),)*
-                    actual => Err($crate::format::Malformed::UnknownTag { what: $what, actual }),
-                }
-            }
-        }
-    };
-}
-pub(crate) use persist_enum;
-
-/// Implements [`Document`](super::Document) for types, each with its kind.
-macro_rules! documents {
-    ($($type:ty = $kind:literal;)*) => {$(
-        impl $crate::format::Document for $type {
-            const KIND: u8 = $kind;
-        }
-    )*};
-}
-
-pub(crate) use documents;
-
-persist_struct! {
-    CertId { issuer, serial }
-    SpiffeId { cluster, role, id }
-    Epoch { generation, revision }
-}
-
-persist_enum!(Role, "role" { 1 = Manager; 2 = Worker; 3 = Client; });
-persist_enum!(Grant, "grant" { 0 = None; 1 = Read; 2 = Operate; 3 = Admin; });
-
-impl Persist for Sha256 {
+impl<T: Persist, E: Persist> Persist for Result<T, E> {
     fn write(&self, out: &mut Writer) {
-        out.raw(self.as_bytes());
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Ok(Sha256::from_bytes(from.array("a digest")?))
-    }
-}
-
-impl Persist for Serial {
-    fn write(&self, out: &mut Writer) {
-        out.raw(self.as_bytes());
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let bytes: [u8; Serial::BYTES_MAX] = from.array("a serial number")?;
-        Serial::from_be_bytes(&bytes).ok_or(Malformed::Short { what: "a serial number" })
-    }
-}
-
-impl Persist for TokenId {
-    fn write(&self, out: &mut Writer) {
-        out.raw(self.as_bytes());
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Ok(TokenId::from_bytes(from.array("a token's id")?))
-    }
-}
-
-impl Persist for UnixTime {
-    fn write(&self, out: &mut Writer) {
-        self.secs().write(out);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Ok(UnixTime::from_secs(i64::read(from)?))
-    }
-}
-
-impl Persist for Lifetime {
-    fn write(&self, out: &mut Writer) {
-        self.secs().write(out);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Ok(Lifetime::from_secs(u32::read(from)?))
-    }
-}
-
-impl Persist for Reason {
-    fn write(&self, out: &mut Writer) {
-        out.byte(self.number());
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let actual = from.byte("a reason")?;
-        Reason::from_number(actual).ok_or(Malformed::UnknownTag { what: "reason", actual })
-    }
-}
-
-impl Persist for PublicKey {
-    fn write(&self, out: &mut Writer) {
-        out.bytes(self.spki_der());
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let why = |error: certus_pki::key::KeyError| Malformed::Value { what: "key", why: error.to_string() };
-        PublicKey::from_spki_der(from.bytes("a key")?).map_err(why)
-    }
-}
-
-/// The IP version, and the address.
-impl Persist for IpAddr {
-    fn write(&self, out: &mut Writer) {
+        self.is_ok().write(out);
         match self {
-            IpAddr::V4(address) => {
-                out.byte(4);
-                out.raw(&address.octets());
-            }
-            IpAddr::V6(address) => {
-                out.byte(6);
-                out.raw(&address.octets());
-            }
+            Ok(value) => value.write(out),
+            Err(error) => error.write(out),
         }
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        match from.byte("an IP version")? {
-            4 => Ok(IpAddr::from(from.array::<4>("an IPv4 address")?)),
-            6 => Ok(IpAddr::from(from.array::<16>("an IPv6 address")?)),
-            actual => Err(Malformed::UnknownTag { what: "IP version", actual }),
-        }
+        if bool::read(from)? { T::read(from).map(Ok) } else { E::read(from).map(Err) }
     }
-}
-
-macro_rules! texts {
-    ($($type:ty, $what:literal;)*) => {$(
-        impl Persist for $type {
-            fn write(&self, out: &mut Writer) {
-                out.bytes(self.to_string().as_bytes());
-            }
-
-            fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-                let parsed = from.text($what)?.parse::<$type>();
-                parsed.map_err(|error| Malformed::Value { what: $what, why: error.to_string() })
-            }
-        }
-    )*};
-}
-texts! {
-    ClusterName, "cluster name";
-    NodeId, "node id";
-    San, "name";
-    IpRange, "IP range";
-    PublicUrl, "public address";
 }

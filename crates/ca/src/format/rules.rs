@@ -2,6 +2,7 @@
 
 use super::{Malformed, Persist, Reader, Writer};
 use crate::record::{AdmissionRule, Condition, Login};
+use certus_pki::Sha256;
 
 /// Stands between the values of a condition. No value has a control character.
 const SEPARATOR: &str = "\n";
@@ -96,5 +97,14 @@ fn read_login(from: &mut Reader<'_>) -> Result<Option<Login>, Malformed> {
             has_all_user_names: tag == LOGIN_WITH_ALL_USER_NAMES,
         })),
         actual => Err(Malformed::UnknownTag { what: "login", actual }),
+    }
+}
+
+impl AdmissionRule {
+    /// Returns the hash by which an entry of the journal recognises this text.
+    pub fn content(&self) -> Sha256 {
+        let mut out = Writer::default();
+        self.write(&mut out);
+        Sha256::of(&out.into_bytes())
     }
 }

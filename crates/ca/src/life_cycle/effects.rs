@@ -7,26 +7,27 @@ mod withdrawals;
 
 use std::collections::BTreeSet;
 
-use certus_pki::{Revocation, Role, SpiffeId, TokenId, UnixTime};
+use certus_pki::{Role, SpiffeId, TokenId, UnixTime};
 
 use self::withdrawals::Confirmed;
 use super::report::{Effects, Outcome, Report, Subject};
 use super::standing::{Acceptance, Standing, Standings};
 use crate::command::{Command, LifeCycleCommand};
-use crate::decide::Overlay;
-use crate::decide::execute;
+use crate::decide::{Overlay, execute};
 use crate::plan::separate_refusal;
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, Permit};
-use crate::record::{
-    AdmissionRule, AuditRecord, NodeRecord, Selection, ServiceToken, Suspendable, Task, TokenRecord,
-};
+use crate::record::{AdmissionRule, AuditRecord, Selection, Suspendable, Task};
 use crate::refusal::Refusal;
-use crate::store::{StoreError, Table, View};
-use crate::tables::{
-    META_ADMISSION_RULE, META_ADOPTED_CA, META_ADOPTED_CERT, META_ROOT_ROTATION, META_ROOT_SIGNATURES,
-    META_SERVICE_ACCOUNT, META_SERVICE_CERT, META_SERVICE_ISSUER, META_SERVICE_TOKEN, META_SUSPENDED,
-    META_UNRECORDED_DISTRUSTED, META_WORKLOAD_RULE, decode,
-};
+use crate::store::{StoreError, View};
+use crate::tables::adopted::{ADOPTED_CA, ADOPTED_CERTS};
+use crate::tables::apps::{ACCOUNTS, SERVICE_CERTS, SUSPENDED_ACCOUNTS, WORKLOAD_RULES};
+use crate::tables::issuers::{ISSUERS, SERVICE_ISSUERS, UNRECORDED_DISTRUSTED};
+use crate::tables::managers::MANAGERS;
+use crate::tables::nodes::{CERTS, NODES, REVOKED};
+use crate::tables::roots::{ROOT_ROTATION, ROOT_SIGNATURES, ROOTS};
+use crate::tables::rules::ADMISSION_RULES;
+use crate::tables::tokens::{SERVICE_TOKENS, TOKENS};
+use crate::tables::{Rows, decode};
 
 /// Returns the effects of `commands` at `now`, in their order, or the first refusal. Changes nothing.
 pub fn preview(
@@ -85,25 +86,23 @@ impl Comparison<'_> {
             Command::LifeCycle(LifeCycleCommand::RenewAll { selection, .. }) => Some(*selection),
             _ => None,
         });
-        let is_written = |table, prefix| self.after.written(table, prefix).next().is_some();
-        let concerns_all =
-            [Table::Issuers, Table::Roots, Table::Managers].into_iter().any(|table| is_written(table, &[]))
-                || [META_ROOT_ROTATION, META_ROOT_SIGNATURES, META_SERVICE_ISSUER, META_ADOPTED_CA]
-                    .into_iter()
-                    .any(|row| is_written(Table::Meta, row))
-                || suspects.since.is_some();
+        let after = self.after;
+        let concerns_all = suspects.since.is_some()
+            || after.has_written(ISSUERS.span())
+            || after.has_written(SERVICE_ISSUERS.span())
+            || after.has_written(MANAGERS.span())
+            || after.has_written(ROOTS.span())
+            || after.has_written(ROOT_ROTATION.span())
+            || after.has_written(ROOT_SIGNATURES.span())
+            || after.has_written(ADOPTED_CA.span());
         let concerns_accounts = concerns_all
             || !suspects.operators.is_empty()
             || suspects.confirmed.is_some()
-            || [
-                META_SERVICE_TOKEN,
-                META_SERVICE_ACCOUNT,
-                META_SUSPENDED,
-                META_WORKLOAD_RULE,
-                META_ADMISSION_RULE,
-            ]
-            .into_iter()
-            .any(|row| is_written(Table::Meta, row));
+            || after.has_written(SERVICE_TOKENS.span())
+            || after.has_written(ACCOUNTS.span())
+            || after.has_written(SUSPENDED_ACCOUNTS.span())
+            || after.has_written(WORKLOAD_RULES.span())
+            || after.has_written(ADMISSION_RULES.span());
         // A revocation reads only what it changes.
         let holders = match concerns_accounts || directed.is_some() {
             true => read::holders(self.before, self.now)?,
@@ -148,7 +147,7 @@ impl Comparison<'_> {
                 suspects.confirmed = Some(confirmed);
             }
         }
-        for node in self.written::<NodeRecord>(Table::Nodes, &[])? {
+        for node in self.written(NODES)? {
             let identity = node.identity;
             if identity.role == Role::Client
                 && read::grant_of(self.after, &identity)? < read::grant_of(self.before, &identity)?
@@ -163,12 +162,8 @@ impl Comparison<'_> {
     }
 
     /// Returns the values that were written to `table` under keys with this prefix.
-    fn written<T: crate::format::Document>(&self, table: Table, prefix: &[u8]) -> Result<Vec<T>, StoreError> {
-        self.after
-            .written(table, prefix)
-            .filter_map(|(_, value)| value)
-            .map(|value| decode(table, value))
-            .collect()
+    fn written<K, V: crate::format::Document>(&self, rows: Rows<K, V>) -> Result<Vec<V>, StoreError> {
+        self.after.written(rows.span()).filter_map(|(row, value)| Some(decode(row.table, value?))).collect()
     }
 
     /// Returns the admins that were confirmed after a restore.
@@ -184,19 +179,17 @@ impl Comparison<'_> {
     /// Returns the holders whose rows were written, as they were before.
     fn written_holders(&self) -> Result<Vec<Holder>, StoreError> {
         let mut nodes: BTreeSet<SpiffeId> =
-            self.written::<NodeRecord>(Table::Nodes, &[])?.into_iter().map(|node| node.identity).collect();
-        nodes.extend(
-            self.written::<crate::record::CertRecord>(Table::Certs, &[])?.into_iter().map(|cert| cert.node),
-        );
+            self.written(NODES)?.into_iter().map(|node| node.identity).collect();
+        nodes.extend(self.written(CERTS)?.into_iter().map(|cert| cert.node));
         nodes.extend(self.confirmed_admins()?);
         let mut holders = Vec::new();
         for node in nodes {
             holders.extend(read::node_holder(self.before, &node)?);
         }
-        for cert in self.written::<crate::record::ServiceCert>(Table::Meta, META_SERVICE_CERT)? {
+        for cert in self.written(SERVICE_CERTS)? {
             holders.extend(read::service_cert(self.before, &cert.cert)?.map(Holder::Service));
         }
-        for cert in self.written::<crate::record::AdoptedCert>(Table::Meta, META_ADOPTED_CERT)? {
+        for cert in self.written(ADOPTED_CERTS)? {
             holders.extend(read::adopted_cert(self.before, &cert.cert)?.map(Holder::Adopted));
         }
         Ok(holders)
@@ -212,9 +205,9 @@ impl Comparison<'_> {
         let before = Standings::read(self.before, self.now)?;
         let after = Standings::read(self.after, self.now)?;
         let confirmed = self.confirmed_admins()?;
-        let has_new_chains = self.after.written(Table::Meta, META_ROOT_SIGNATURES).next().is_some();
-        let has_new_roots = self.after.written(Table::Roots, &[]).next().is_some();
-        let is_about_roots = self.after.written(Table::Meta, META_ROOT_ROTATION).next().is_some();
+        let has_new_chains = self.after.has_written(ROOT_SIGNATURES.span());
+        let has_new_roots = self.after.has_written(ROOTS.span());
+        let is_about_roots = self.after.has_written(ROOT_ROTATION.span());
         let ends_adopted =
             read::adopted_ca(self.before)?.is_some() && read::adopted_ca(self.after)?.is_none();
         for holder in holders {
@@ -317,11 +310,8 @@ impl Comparison<'_> {
     }
 
     fn tokens(&mut self) -> Result<(), StoreError> {
-        let mut tokens: Vec<AnyToken> =
-            self.written::<TokenRecord>(Table::Tokens, &[])?.into_iter().map(AnyToken::Node).collect();
-        tokens.extend(
-            self.written::<ServiceToken>(Table::Meta, META_SERVICE_TOKEN)?.into_iter().map(AnyToken::Service),
-        );
+        let mut tokens: Vec<AnyToken> = self.written(TOKENS)?.into_iter().map(AnyToken::Node).collect();
+        tokens.extend(self.written(SERVICE_TOKENS)?.into_iter().map(AnyToken::Service));
         for token in tokens {
             let credential = token.credential();
             let was_open = read::permits(self.before, credential, self.now)? == Permit::Open;
@@ -440,7 +430,7 @@ impl Comparison<'_> {
                 _ => verifiers.extend(self.after_distrust(Some(issuer))?),
             }
         }
-        for unknown in self.written::<certus_pki::IssuerRef>(Table::Meta, META_UNRECORDED_DISTRUSTED)? {
+        for unknown in self.written(UNRECORDED_DISTRUSTED)? {
             self.report.add(Subject::Issuer, Outcome::Distrusted, unknown.key_hash.short(), self.now);
             // A root lists only the certificates that a worker's journal has returned.
             if !read::issuer_certs(self.after, &unknown.key_hash, self.now)?.is_empty() {
@@ -448,7 +438,7 @@ impl Comparison<'_> {
             }
         }
         let ends_adopted = self.adopted_ca(suspects)?;
-        for revocation in self.written::<Revocation>(Table::Revoked, &[])? {
+        for revocation in self.written(REVOKED)? {
             self.report.revoked(revocation.cert);
             if self.is_new_root_signature(&revocation.cert)? {
                 continue;

@@ -6,9 +6,9 @@ use certus_pki::{CertId, SpiffeId, UnixTime};
 
 use super::standing::{Acceptance, Notice, Standings};
 use crate::read::{self, Holder};
-use crate::record::{ChainRoot, ServiceCert, ServiceHolder};
-use crate::store::{StoreError, Table, View};
-use crate::tables::{get, key};
+use crate::record::{ServiceCert, ServiceHolder};
+use crate::store::{StoreError, View};
+use crate::tables::roots::FOLLOWED_ROOTS;
 
 /// What the connected workers say of the certificates of their programs and workloads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,8 +78,8 @@ fn outdated(view: &dyn View, now: UnixTime) -> Result<Vec<Outdated>, StoreError>
             && standing.acceptance == Acceptance::Accepted
             && standing.notice != Notice::State
         {
-            let row = cert.holder.parent().map(key::followed_root);
-            let followed = row.map(|row| get::<ChainRoot>(view, Table::Meta, &row)).transpose()?.flatten();
+            let row = cert.holder.parent().map(|worker| FOLLOWED_ROOTS.at(worker));
+            let followed = row.map(|row| row.get(view)).transpose()?.flatten();
             found.push(Outdated {
                 cert,
                 has_followed: followed.is_some_and(|root| Some(root.root_id) == signing),

@@ -2,17 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use certus_pki::alt_name::is_for;
 use certus_pki::defaults::BACKDATE;
 use certus_pki::{CertId, Certificate, Reason, Root, Sha256, SpiffeId, UnixTime};
 
 use crate::limits::PLAN_TOLERANCE;
 use crate::read::{self, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit};
-use crate::record::{
-    AdmissionRule, CertRecord, ChainRoot, NodeRecord, NodeState, RootRotation, ServiceCert, ServiceHolder,
-};
-use crate::store::{StoreError, Table, View};
-use crate::tables::{get, get_required, key};
-use certus_pki::alt_name::is_for;
+use crate::record::{AdmissionRule, NodeRecord, NodeState, RootRotation, ServiceCert, ServiceHolder};
+use crate::store::{StoreError, View};
+use crate::tables::apps::CHAIN_ROOTS;
+use crate::tables::nodes::CERTS;
 
 /// The state of a holder: whether its certificate is accepted, and whether it can and should renew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -251,7 +250,7 @@ impl<'a> Standings<'a> {
 
     /// Returns the standing of a node. A node's certificate stays valid under every root that signs its issuer.
     fn of_node(&self, node: &NodeRecord, notice: Notice) -> Result<Standing, StoreError> {
-        let newest: CertRecord = get_required(self.view, Table::Certs, &key::cert(&node.newest))?;
+        let newest = CERTS.at(node.newest).required(self.view)?;
         let issuer = self.issuer(&newest.cert.issuer).0;
         let acceptance = match node.state {
             NodeState::Revoked { .. } if read::is_forgotten(self.view, &node.identity)? => {
@@ -292,7 +291,7 @@ impl<'a> Standings<'a> {
         let mut is_replaced = false;
         let mut needs_former_root = false;
         if let Some(roots) = &self.roots {
-            let recorded = get::<ChainRoot>(self.view, Table::Meta, &key::chain_root(&cert.cert))?;
+            let recorded = CHAIN_ROOTS.at(cert.cert).get(self.view)?;
             let is_before_new_root =
                 self.signed_again.get(&cert.cert.issuer).is_some_and(|(signed_at, added_at)| {
                     cert.issued_at <= *signed_at && *added_at <= roots.signing_since

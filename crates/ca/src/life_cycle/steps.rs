@@ -13,7 +13,10 @@ use crate::limits::{FORGETS_AFTER_LEADING, STEPS_AT_ONCE};
 use crate::read::{self, Holder, HolderKind, IssuerState};
 use crate::record::{ClusterState, NodeState};
 use crate::store::{StoreError, View};
-use crate::tables::{META_ADMITTED_UNTIL, META_REVOKED_POD, META_TERMS, key, walk_meta};
+use crate::tables::deadline_and_node;
+use crate::tables::nodes::REVOKED_PODS;
+use crate::tables::rules::ADMITTED_UNTIL;
+use crate::tables::tokens::TERMS;
 
 /// The leader's knowledge that is not replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,11 +85,7 @@ fn nodes_to_renew(
     has_ended_issuer: bool,
     now: UnixTime,
 ) -> Result<Vec<SpiffeId>, StoreError> {
-    let mut has_terms = false;
-    walk_meta(view, META_TERMS, &[], |_| {
-        has_terms = true;
-        Ok(false)
-    })?;
+    let has_terms = !TERMS.span().is_empty(view)?;
     let standings = has_ended_issuer.then(|| Standings::read(view, now)).transpose()?;
     let mut due = Vec::new();
     for node in presence.connected.difference(&presence.directed).filter(|_| has_ended_issuer || has_terms) {
@@ -166,14 +165,16 @@ fn forget(
         steps.extend(command(node)?);
     }
     let mut seen = BTreeSet::new();
-    for index in [META_REVOKED_POD, META_ADMITTED_UNTIL] {
-        walk_meta(view, index, &[], |(row, _)| {
-            let (expires, node) = key::due_parts(&cluster.name, &row[index.len()..])?;
+    for index in [REVOKED_PODS, ADMITTED_UNTIL] {
+        for row in index.span().keys(view) {
+            let (expires, node) = deadline_and_node(&cluster.name, row?.suffix())?;
             if seen.insert(node.clone()) {
                 steps.extend(command(node)?);
             }
-            Ok(expires < now && steps.len() < STEPS_AT_ONCE)
-        })?;
+            if expires >= now || steps.len() >= STEPS_AT_ONCE {
+                break;
+            }
+        }
     }
     Ok(steps)
 }

@@ -9,14 +9,13 @@ use super::{
 };
 use crate::command::{IssueDecision, RenewRequest, RuleRequest};
 use crate::limits::{CERTS_PER_NODE_MAX, TOKEN_REMEMBERED};
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::{
     Admission, Block, CertRecord, ClusterState, NodeRecord, NodeState, Terms, TokenRecord, UsedToken,
 };
 use crate::refusal::{Refusal, RenewalDenied, RuleRefusal};
-use crate::store::{StoreError, Table, View};
-use crate::tables::{get, key};
+use crate::store::{StoreError, View};
+use crate::tables::rules::USED_TOKENS;
 
 /// A permitted request.
 pub(crate) enum ByRule {
@@ -107,7 +106,7 @@ pub(crate) fn by_rule(
         None if is_shared => {}
         None => {
             if let Some(UsedToken { cert }) =
-                get(view, Table::Meta, &key::used_token(request.token_expires_at, &request.token))?
+                USED_TOKENS.at((request.token_expires_at, request.token)).get(view)?
             {
                 return Ok(ByRule::Existing(Box::new(
                     issued_for(view, cert, request, at)?.ok_or(RuleRefusal::TokenUsed)?,

@@ -1,17 +1,14 @@
 //! Protects operators: no operator replaces another with a higher grant, and one admin always remains.
 
-use std::ops::Bound;
-
 use certus_pki::{Grant, Role, SpiffeId};
 
 use super::{Abort, initialised_cluster, separate_refusal};
 use crate::command::CreateToken;
-use crate::limits::CHUNK;
 use crate::read;
 use crate::record::{NodeRecord, NodeState};
 use crate::refusal::{Refusal, RuleRefusal};
-use crate::store::{StoreError, Table, View};
-use crate::tables::{decode, walk};
+use crate::store::{StoreError, View};
+use crate::tables::nodes::NODES;
 
 /// Decides whether `create` may be proposed. Only an admin admits operators and managers. Refuses a token that replaces
 /// an operator with a higher grant than the token's creator, or that replaces the last admin with a lower grant.
@@ -84,16 +81,16 @@ pub(crate) fn check_not_last(view: &dyn View, node: &NodeRecord) -> Result<(), A
     };
     let is_by_rule = |node: &NodeRecord| read::admission(view, &node.identity).map(|one| one.is_some());
     let is_held = |node: &NodeRecord| read::journal::is_unconfirmed(view, node);
-    let mut another = false;
-    walk(view, Table::Nodes, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, row)| {
-        let other: NodeRecord = decode(Table::Nodes, &row)?;
-        another = other.identity != node.identity && other.state == NodeState::Active && alike(&other);
-        another =
-            another && (!is_by_rule(&other)? || is_by_rule(node)?) && (!is_held(&other)? || is_held(node)?);
-        Ok(!another)
-    })?;
-    if another {
-        return Ok(());
+    for other in NODES.span().values(view) {
+        let other = other?;
+        if other.identity != node.identity
+            && other.state == NodeState::Active
+            && alike(&other)
+            && (!is_by_rule(&other)? || is_by_rule(node)?)
+            && (!is_held(&other)? || is_held(node)?)
+        {
+            return Ok(());
+        }
     }
     Err(Refusal::LastNode { node: node.identity.clone(), what: what.to_owned() }.into())
 }

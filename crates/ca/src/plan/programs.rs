@@ -8,12 +8,12 @@ use certus_pki::{Feature, Grant, Lifetime, Role, San, SpiffeId, Subject, UnixTim
 use super::{Abort, require_grant};
 use crate::command::ServiceRequest;
 use crate::limits::{DEPENDENTS_A_DAY_MAX, DEPENDENTS_LIVE_MAX, ENTRY_BYTES_MAX};
-use crate::read::replay;
-use crate::read::{self, Permit};
-use crate::record::{ClusterState, DayCount, NodeRecord, ServiceHolder, ServiceProfile, ServiceToken, Terms};
+use crate::read::{self, Permit, replay};
+use crate::record::{ClusterState, DayCount, NodeRecord, ServiceHolder, ServiceProfile, Terms};
 use crate::refusal::{Refusal, ServiceRefusal};
-use crate::store::{Table, View};
-use crate::tables::{META_SERVICE_TOKEN, decode, get, key, walk_meta};
+use crate::store::View;
+use crate::tables::apps::DEPENDENTS_COUNTS;
+use crate::tables::tokens::SERVICE_TOKENS;
 
 /// Checks the request of a worker. Returns the terms that the certificate gets: those of the worker.
 pub(super) fn check_worker(
@@ -97,8 +97,7 @@ pub(super) fn charge_worker(view: &dyn View, worker: &SpiffeId, at: UnixTime) ->
         return Err(too_many(read::service_cert(view, &live[0])?.map_or(at, |first| first.not_after)).into());
     }
     let day_ends = |day: &DayCount| day.from.plus(Lifetime::from_days(1));
-    match get::<DayCount>(view, Table::Meta, &key::dependents_count(worker))?.filter(|day| at < day_ends(day))
-    {
+    match DEPENDENTS_COUNTS.at(worker).get(view)?.filter(|day| at < day_ends(day)) {
         Some(day) if day.count >= DEPENDENTS_A_DAY_MAX => Err(too_many(day_ends(&day)).into()),
         Some(day) => Ok(DayCount { count: day.count + 1, ..day }),
         None => Ok(DayCount { from: at, count: 1 }),
@@ -170,14 +169,10 @@ fn check_below_admin(
             name.filter(|name| !is_user || *name == name.to_lowercase()).and_then(|name| name.parse().ok());
         unpermitted.push(name.ok_or_else(|| ServiceRefusal::NameNeedsAdmin { name: subject.to_string() })?);
     }
-    walk_meta(view, META_SERVICE_TOKEN, &[], |(_, value)| {
-        let token: ServiceToken = decode(Table::Meta, &value)?;
-        if token.revoked_at.is_none() {
-            let permitted = read::token_names(view, &token)?;
-            unpermitted.retain(|name| !permitted.iter().any(|permitted| permitted.permits(name)));
-        }
-        Ok(!unpermitted.is_empty())
-    })?;
+    for token in SERVICE_TOKENS.span().filter(view, |token| token.revoked_at.is_none())? {
+        let permitted = read::token_names(view, &token)?;
+        unpermitted.retain(|name| !permitted.iter().any(|permitted| permitted.permits(name)));
+    }
     match unpermitted.first() {
         Some(name) => Err(ServiceRefusal::NameNeedsAdmin { name: name.to_string() }.into()),
         None => Ok(of_cluster),

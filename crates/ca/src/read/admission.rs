@@ -4,40 +4,35 @@ use certus_pki::{NodeId, Role, SpiffeId};
 
 use super::{HolderKind, node, node_holder};
 use crate::record::{Admission, AdmissionRule, NodeRecord, NodeState, RuleRecord};
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_ADMISSION, META_ADMISSION_RULE, decode, get, get_required, key, walk_meta};
+use crate::store::{StoreError, View};
+use crate::tables::nodes::NODES;
+use crate::tables::rules::{ADMISSION_RULES, ADMISSIONS};
 
 /// Returns all rules, by name.
 pub fn admission_rules(view: &dyn View) -> Result<Vec<RuleRecord>, StoreError> {
-    let mut rules: Vec<RuleRecord> = Vec::new();
-    walk_meta(view, META_ADMISSION_RULE, &[], |(_, value)| {
-        rules.push(decode(Table::Meta, &value)?);
-        Ok(true)
-    })?;
+    let mut rules = ADMISSION_RULES.span().all(view)?;
     rules.sort_by(|one, other| one.rule.name.cmp(&other.rule.name));
     Ok(rules)
 }
 
 /// Returns the rule with this name.
 pub fn admission_rule(view: &dyn View, name: &NodeId) -> Result<Option<RuleRecord>, StoreError> {
-    get(view, Table::Meta, &key::admission_rule(&AdmissionRule::id_of(name)))
+    ADMISSION_RULES.at(AdmissionRule::id_of(name)).get(view)
 }
 
 /// Returns the origin of a node, if a rule has admitted it.
 pub fn admission(view: &dyn View, node: &SpiffeId) -> Result<Option<Admission>, StoreError> {
-    get(view, Table::Meta, &key::admission(node))
+    ADMISSIONS.at(node).get(view)
 }
 
 /// Returns the active nodes that rules have admitted.
 pub fn admitted(view: &dyn View) -> Result<Vec<(NodeRecord, Admission)>, StoreError> {
     let mut all = Vec::new();
-    walk_meta(view, META_ADMISSION, &[], |(row, value)| {
-        let node: NodeRecord = get_required(view, Table::Nodes, &row[META_ADMISSION.len()..])?;
-        if node.state == NodeState::Active {
-            all.push((node, decode(Table::Meta, &value)?));
-        }
-        Ok(true)
-    })?;
+    for row in ADMISSIONS.span().rows(view) {
+        let (row, admission) = row?;
+        let node = NODES.raw(row.suffix()).required(view)?;
+        all.extend((node.state == NodeState::Active).then_some((node, admission)));
+    }
     Ok(all)
 }
 
@@ -47,16 +42,15 @@ pub(crate) fn blocked_clients(
     subject: &crate::TokenSubject,
 ) -> Result<Vec<(SpiffeId, certus_pki::UnixTime)>, StoreError> {
     let mut all = Vec::new();
-    walk_meta(view, META_ADMISSION, &[], |(row, value)| {
-        let admission: Admission = decode(Table::Meta, &value)?;
+    for row in ADMISSIONS.span().rows(view) {
+        let (row, admission) = row?;
         if admission.subject == *subject && !admission.is_released {
-            let node: NodeRecord = get_required(view, Table::Nodes, &row[META_ADMISSION.len()..])?;
+            let node = NODES.raw(row.suffix()).required(view)?;
             if let (Role::Client, NodeState::Revoked { at, .. }) = (node.identity.role, node.state) {
                 all.push((node.identity, at));
             }
         }
-        Ok(true)
-    })?;
+    }
     Ok(all)
 }
 

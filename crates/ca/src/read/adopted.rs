@@ -1,42 +1,33 @@
 //! Reads the adopted CA and its certificates.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 
 use certus_pki::{CertId, SerialPart, Sha256, UnixTime};
 
 use super::issuers::parse;
-use super::page::{Cursor, Page, page_of_meta};
-use crate::limits::CHUNK;
+use super::page::{Cursor, Page, page_of};
 use crate::record::{AdoptedCa, AdoptedCert, AdoptedIssuer};
 use crate::store::{StoreError, Table, View};
-use crate::tables::{
-    META_ADOPTED_CA, META_ADOPTED_CERT, META_ADOPTED_ISSUER, decode, get, key, walk, walk_meta,
-};
+use crate::tables::adopted::{ADOPTED_CA, ADOPTED_CERTS, ADOPTED_ISSUERS};
 
 /// Returns the CA outside the cluster whose certificates nodes accept, if there is one.
 pub fn adopted_ca(view: &dyn View) -> Result<Option<AdoptedCa>, StoreError> {
-    get(view, Table::Meta, META_ADOPTED_CA)
+    ADOPTED_CA.get(view)
 }
 
 /// Returns the certificate of the adopted CA with this issuer and serial.
 pub fn adopted_cert(view: &dyn View, cert: &CertId) -> Result<Option<AdoptedCert>, StoreError> {
-    get(view, Table::Meta, &key::adopted_cert(cert))
+    ADOPTED_CERTS.at(cert).get(view)
 }
 
 /// Returns the adopted CA with this key, if the cluster publishes its CRL.
 pub fn adopted_issuer(view: &dyn View, key_hash: &Sha256) -> Result<Option<AdoptedIssuer>, StoreError> {
-    get(view, Table::Meta, &key::adopted_issuer(key_hash))
+    ADOPTED_ISSUERS.at(key_hash).get(view)
 }
 
 /// Returns the adopted CAs whose CRLs the cluster publishes.
 pub fn adopted_issuers(view: &dyn View) -> Result<Vec<AdoptedIssuer>, StoreError> {
-    let mut all = Vec::new();
-    walk_meta(view, META_ADOPTED_ISSUER, &[], |(_, value)| {
-        all.push(decode(Table::Meta, &value)?);
-        Ok(true)
-    })?;
-    Ok(all)
+    ADOPTED_ISSUERS.span().all(view)
 }
 
 /// Lists the certificates of the adopted CA, by issuer and serial.
@@ -45,7 +36,7 @@ pub fn adopted_certs(
     after: Option<&Cursor>,
     limit: usize,
 ) -> Result<Page<AdoptedCert>, StoreError> {
-    page_of_meta(view, META_ADOPTED_CERT, after, limit)
+    page_of(view, ADOPTED_CERTS, after, limit)
 }
 
 /// Returns the certificates of the adopted CA with this name, or whose serial is or
@@ -53,18 +44,11 @@ pub fn adopted_certs(
 pub fn find_adopted_certs(view: &dyn View, name: &str, limit: usize) -> Result<Vec<AdoptedCert>, StoreError> {
     let serial = name.parse().ok();
     let part = SerialPart::read(name);
-    let mut found = Vec::new();
-    let to = key::after_prefix(META_ADOPTED_CERT);
-    let from = Bound::Included(META_ADOPTED_CERT);
-    let to = Bound::Excluded(&to[..]);
-    walk(view, Table::Meta, from, to, CHUNK, |(_, value)| {
-        let cert: AdoptedCert = decode(Table::Meta, &value)?;
+    let mut found = ADOPTED_CERTS.span().filter(view, |cert| {
         let own = cert.cert.serial;
-        let is_it =
-            cert.has_name(name) || serial == Some(own) || part.as_ref().is_some_and(|part| part.is_of(&own));
-        found.extend(is_it.then_some(cert));
-        Ok(found.len() < limit)
+        cert.has_name(name) || serial == Some(own) || part.as_ref().is_some_and(|part| part.is_of(&own))
     })?;
+    found.truncate(limit);
     Ok(found)
 }
 

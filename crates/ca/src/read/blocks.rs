@@ -3,30 +3,31 @@
 pub(super) mod by_address;
 pub(super) mod user_names;
 
-use std::ops::Bound::{Excluded, Included};
+use std::collections::BTreeSet;
 
 use certus_pki::{CertId, Feature, Reason, Role, SpiffeId, UnixTime};
 
 use self::by_address::{addresses, subjects_with};
-use super::page::{Cursor, Page, page_of_meta};
+use super::page::{Cursor, Page, page_of};
 use super::{admission, admission_rule, admitted, each_change, node};
-use crate::limits::CHUNK;
 use crate::matching::shared;
 use crate::read::replay;
 use crate::record::{
     AddressClaims, Admission, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
 };
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_BLOCK, decode, get, key, walk, walk_meta};
+use crate::store::{StoreError, View};
+use crate::tables::blocks::{BLOCKED_SUBJECTS, BLOCKS, LOST_IDS};
+use crate::tables::nodes::CERTS_BY_NODE;
+use crate::tables::{Nul, Slash};
 
 /// Returns the block for exactly this target.
 pub fn block(view: &dyn View, target: &BlockTarget) -> Result<Option<Block>, StoreError> {
-    get(view, Table::Meta, &key::block(target))
+    BLOCKS.at(target).get(view)
 }
 
 /// Lists the blocks: addresses, then ids, then subjects.
 pub fn blocks(view: &dyn View, after: Option<&Cursor>, limit: usize) -> Result<Page<Block>, StoreError> {
-    page_of_meta(view, META_BLOCK, after, limit)
+    page_of(view, BLOCKS, after, limit)
 }
 
 /// Returns the blocks that keep `node` out. `subject` is that of its token, with true if its rule is for people.
@@ -48,15 +49,11 @@ pub fn blocks_on(
 /// Returns the blocks of the other ids that a shared rule gives for the same claims as `node`.
 pub(crate) fn blocks_on_siblings(view: &dyn View, node: &SpiffeId) -> Result<Vec<Block>, StoreError> {
     let Some(stem) = shared::stem_of(&node.id) else { return Ok(Vec::new()) };
-    let prefix = key::block(&BlockTarget::Id(SpiffeId { id: stem.clone(), ..node.clone() }));
+    let start = BlockTarget::Id(SpiffeId { id: stem.clone(), ..node.clone() });
     let is_sibling = |id: &SpiffeId| id != node && shared::stem_of(&id.id).as_ref() == Some(&stem);
-    let mut found = Vec::new();
-    walk_meta(view, &[&prefix[..], b"_"].concat(), &[], |(_, value)| {
-        let block: Block = decode(Table::Meta, &value)?;
-        found.extend(matches!(&block.target, BlockTarget::Id(id) if is_sibling(id)).then_some(block));
-        Ok(true)
-    })?;
-    Ok(found)
+    BLOCKS
+        .under((start, "_"))
+        .filter(view, |block| matches!(&block.target, BlockTarget::Id(id) if is_sibling(id)))
 }
 
 /// Returns the blocks that keep a subject out under every id.
@@ -65,20 +62,17 @@ pub(crate) fn blocks_on_subject(
     subject: &TokenSubject,
     is_login: bool,
 ) -> Result<Vec<Block>, StoreError> {
-    let mut rows = vec![key::block(&BlockTarget::Subject(subject.clone()))];
-    rows.extend(
-        addresses(view, subject)?.into_iter().map(|address| key::block(&BlockTarget::Address(address))),
-    );
-    let prefix = key::blocks_of_subject(subject);
-    walk_meta(view, &prefix, &[], |(row, _)| {
-        rows.push(row[prefix.len()..].to_vec());
-        Ok(true)
-    })?;
-    rows.sort_unstable();
-    rows.dedup();
+    let targets = addresses(view, subject)?.into_iter().map(BlockTarget::Address);
+    let targets = targets.chain([BlockTarget::Subject(subject.clone())]);
+    let mut keys = BTreeSet::from_iter(targets.map(|target| BLOCKS.at(target).suffix().to_vec()));
+    let index = BLOCKED_SUBJECTS.under((Slash(subject), BLOCKS.raw("")));
+    let start = index.from.len();
+    for row in index.keys(view) {
+        keys.insert(row?.key[start..].to_vec());
+    }
     let mut found = Vec::new();
-    for row in rows {
-        found.extend(get::<Block>(view, Table::Meta, &row)?.filter(|block| block.is_person || is_login));
+    for key in keys {
+        found.extend(BLOCKS.raw(key).get(view)?.filter(|block| block.is_person || is_login));
     }
     Ok(found)
 }
@@ -108,7 +102,7 @@ pub fn is_stolen(view: &dyn View, id: &SpiffeId) -> Result<bool, StoreError> {
 
 /// Returns true if the id `node` has passed from `subject` to another party.
 pub fn has_lost_id(view: &dyn View, node: &SpiffeId, subject: &TokenSubject) -> Result<bool, StoreError> {
-    Ok(view.get(Table::Meta, &key::lost_id(node, subject))?.is_some())
+    Ok(LOST_IDS.at((subject, node)).exists(view)?)
 }
 
 /// Returns the block that a command for `target` sets, with the subjects that are known to be the same party.
@@ -173,14 +167,7 @@ pub(crate) fn last_admission(
 
 /// Returns the last certificate that was recorded for `identity`, also if its node is deleted.
 pub fn last_cert_of(view: &dyn View, identity: &SpiffeId) -> Result<Option<CertId>, StoreError> {
-    let mut last = None;
-    let from = key::by_node_prefix(identity);
-    let to = key::after_prefix(&from);
-    walk(view, Table::ByNode, Included(&from), Excluded(&to), CHUNK, |(row, _)| {
-        last = Some(key::cert_at_end(Table::ByNode, &row)?);
-        Ok(true)
-    })?;
-    Ok(last)
+    CERTS_BY_NODE.under(Nul(identity)).keys(view).try_fold(None, |_, row| row?.cert().map(Some))
 }
 
 /// Returns the active nodes that `block` keeps out.

@@ -4,8 +4,8 @@ use certus_pki::UnixTime;
 
 use crate::limits::FORMER_ROOTS_MAX;
 use crate::record::OpenTask;
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_TASK, decode, walk_meta};
+use crate::store::{StoreError, View};
+use crate::tables::incidents::TASKS;
 
 /// Returns true if the next rotation makes URLs useless that work now. Managers present only a few former roots, and a URL
 /// pins one.
@@ -17,10 +17,7 @@ pub fn ends_urls(view: &dyn View, is_compromised: bool, now: UnixTime) -> Result
 
 /// Returns the open tasks by name. A task of an incident precedes the same one of planned work.
 pub(crate) fn open_tasks(view: &dyn View) -> Result<Vec<OpenTask>, StoreError> {
-    let mut all = Vec::new();
-    walk_meta(view, META_TASK, &[], |(_, value)| {
-        all.push(decode(Table::Meta, &value)?);
-        Ok(true)
-    })?;
+    let all = TASKS.span().all(view)?;
+
     Ok(all)
 }

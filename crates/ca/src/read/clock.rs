@@ -4,17 +4,12 @@ use certus_pki::UnixTime;
 
 use crate::limits::{PLAN_TOLERANCE, TOKEN_REMEMBERED};
 use crate::record::TimeCorrection;
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_TIME_CORRECTION, decode, walk_meta};
+use crate::store::{StoreError, View};
+use crate::tables::cluster::TIME_CORRECTIONS;
 
 /// Returns the corrections, oldest first.
 pub(crate) fn time_corrections(view: &dyn View) -> Result<Vec<TimeCorrection>, StoreError> {
-    let mut all = Vec::new();
-    walk_meta(view, META_TIME_CORRECTION, &[], |(_, value)| {
-        all.push(decode(Table::Meta, &value)?);
-        Ok(true)
-    })?;
-    Ok(all)
+    TIME_CORRECTIONS.span().all(view)
 }
 
 /// Returns true if the cluster's time has been after `time`, and was set back.

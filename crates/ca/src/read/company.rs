@@ -10,8 +10,10 @@ use super::{Holder, HolderKind, holders, issuer, root_rotation, signing_root, tr
 use crate::limits::CROSS_CERTIFICATES_MAX;
 use crate::record::{AdoptedIssuer, RootRotation, RootSignature, RootSignatures, Withdrawal};
 use crate::refusal::Refusal;
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_ROOT_SIGNATURES, get, key};
+use crate::store::{StoreError, View};
+use crate::tables::roots::{
+    EXPIRED_SIGNATURES, FORMER_ROOTS, HELD_ROOTS, REVOKED_SIGNATURES, ROOT_SIGNATURES,
+};
 
 /// The signature that matters now, and its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,7 +97,7 @@ pub fn rotation_loses_company(view: &dyn View, now: UnixTime) -> Result<bool, St
 }
 
 pub(crate) fn on_record(view: &dyn View) -> Result<RootSignatures, StoreError> {
-    Ok(get(view, Table::Meta, META_ROOT_SIGNATURES)?.unwrap_or_default())
+    Ok(ROOT_SIGNATURES.get(view)?.unwrap_or_default())
 }
 
 /// Returns the installed signatures, newest first.
@@ -105,7 +107,7 @@ pub fn root_signatures(view: &dyn View) -> Result<Vec<RootSignature>, StoreError
 
 /// Returns true if an admin has said that the company revoked the certificate with this fingerprint.
 pub fn is_revoked(view: &dyn View, id: &Sha256) -> Result<bool, StoreError> {
-    Ok(view.get(Table::Meta, &key::revoked_signature(id))?.is_some())
+    Ok(REVOKED_SIGNATURES.at(id).exists(view)?)
 }
 
 /// Returns the certificates of the revoked signatures.
@@ -156,7 +158,7 @@ pub(crate) fn unneeded_signatures(view: &dyn View, now: UnixTime) -> Result<Vec<
 pub(crate) fn is_stolen(view: &dyn View, root: &Sha256) -> Result<bool, StoreError> {
     let stolen = Withdrawal::RootEnded { root: *root, is_stolen: true };
     let has_ended = super::root(view, root)?.is_some_and(|record| !record.active);
-    Ok(has_ended && view.get(Table::Meta, &key::former_root(root))?.is_none()
+    Ok(has_ended && !FORMER_ROOTS.at(root).exists(view)?
         || super::journal::about(view, &stolen.subject())?.iter().any(|entry| entry.withdrawal == stolen))
 }
 
@@ -165,7 +167,7 @@ pub(crate) fn unnoticed_expiries(view: &dyn View, now: UnixTime) -> Result<Vec<(
     let mut found = Vec::new();
     for signature in root_signatures(view)? {
         let (id, has_expired) = (signature.id(), signature.not_after < now);
-        let is_marked = view.get(Table::Meta, &key::expired_signature(&id))?.is_some();
+        let is_marked = EXPIRED_SIGNATURES.at(&id).exists(view)?;
         found.extend((has_expired != is_marked).then_some((id, has_expired)));
     }
     Ok(found)
@@ -194,7 +196,7 @@ pub fn root_awaiting_lists(view: &dyn View) -> Result<Option<Sha256>, StoreError
 }
 
 fn awaits_lists(view: &dyn View, rotation: &RootRotation) -> Result<bool, StoreError> {
-    Ok(rotation.replaced.is_some() && view.get(Table::Meta, &key::held_root(&rotation.signing))?.is_some())
+    Ok(rotation.replaced.is_some() && HELD_ROOTS.at(rotation.signing).exists(view)?)
 }
 
 /// Returns the former root, while chains stay below it: other programs lack the CRL of the new one, or the company has

@@ -1,23 +1,20 @@
 //! Credentials, and what each of them gives now. A right is checked when it is used.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 
 use certus_pki::alt_name::is_for;
 use certus_pki::{Grant, Reason, Role, San, SpiffeId, TokenId, UnixTime};
 
 use super::{cluster, is_forgotten, node, service_account, service_token, token};
-use crate::limits::CHUNK;
 use crate::read::replay;
 use crate::record::{
-    AccountId, ClusterState, Credential, Event, NodeRecord, NodeState, Origin, RuleRecord, ServiceAccount,
-    ServiceToken, Since, Terms, TokenRecord, TokenSubject, WorkloadRule,
+    AccountId, ClusterState, Credential, Event, NodeRecord, NodeState, Origin, ServiceToken, Terms,
+    TokenRecord, TokenSubject,
 };
-use crate::store::{StoreError, Table, View};
-use crate::tables::{
-    META_OPEN_TOKEN, META_SERVICE_ACCOUNT, META_SERVICE_TOKEN, META_SUSPENDED, decode, get, key, walk,
-    walk_meta,
-};
+use crate::store::{StoreError, View};
+use crate::tables::apps::{ACCOUNTS, SUSPENDED_ACCOUNTS, WORKLOAD_RULES};
+use crate::tables::rules::ADMISSION_RULES;
+use crate::tables::tokens::{HAND_OVERS, OPEN_TOKENS, ORIGINS, SERVICE_TOKENS, TERMS, TOKENS};
 
 /// The rights that a credential currently gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,16 +47,14 @@ pub fn permits(view: &dyn View, credential: Credential, now: UnixTime) -> Result
             Some(token) if token.revoked_at.is_none() => of_token(AnyToken::Service(token)),
             _ => Ok(Permit::Ended),
         },
-        Credential::Rule(id) => Ok(match get::<WorkloadRule>(view, Table::Meta, &key::workload_rule(&id))? {
+        Credential::Rule(id) => Ok(match WORKLOAD_RULES.at(&id).get(view)? {
             Some(rule) => rule.suspended_at.map_or(Permit::Open, |since| Permit::Suspended { since }),
             None => Permit::Ended,
         }),
-        Credential::Admission(id) => {
-            Ok(match get::<RuleRecord>(view, Table::Meta, &key::admission_rule(&id))? {
-                Some(rule) => rule.suspended_at.map_or(Permit::Open, |since| Permit::Suspended { since }),
-                None => Permit::Ended,
-            })
-        }
+        Credential::Admission(id) => Ok(match ADMISSION_RULES.at(&id).get(view)? {
+            Some(rule) => rule.suspended_at.map_or(Permit::Open, |since| Permit::Suspended { since }),
+            None => Permit::Ended,
+        }),
         Credential::Account(id) => {
             let is_active = service_account(view, &id)?
                 .is_some_and(|account| account.deactivated_at.is_none())
@@ -75,33 +70,31 @@ pub fn permits(view: &dyn View, credential: Credential, now: UnixTime) -> Result
 
 /// Returns the time at which an account was suspended; `None` if it is not suspended.
 pub(crate) fn suspended_since(view: &dyn View, account: &AccountId) -> Result<Option<UnixTime>, StoreError> {
-    Ok(get::<Since>(view, Table::Meta, &key::suspended(account))?.map(|since| since.at))
+    Ok(SUSPENDED_ACCOUNTS.at(account).get(view)?.map(|since| since.at))
 }
 
 /// Returns the accounts that were suspended and not confirmed, also those that have ended since.
 pub(crate) fn suspended_accounts(view: &dyn View) -> Result<Vec<AccountId>, StoreError> {
     let mut accounts = Vec::new();
-    walk_meta(view, META_SUSPENDED, &[], |(row, _)| {
-        let row = [META_SERVICE_ACCOUNT, &row[META_SUSPENDED.len()..]].concat();
-        accounts.extend(get::<ServiceAccount>(view, Table::Meta, &row)?.map(|account| account.id));
-        Ok(true)
-    })?;
+    for row in SUSPENDED_ACCOUNTS.span().keys(view) {
+        accounts.extend(ACCOUNTS.raw(row?.suffix()).get(view)?.map(|account| account.id));
+    }
     Ok(accounts)
 }
 
 /// Returns the terms of a token of either kind; `None` if none were ever set.
 pub fn terms(view: &dyn View, token: &TokenId) -> Result<Option<Terms>, StoreError> {
-    get(view, Table::Meta, &key::terms(token))
+    TERMS.at(token).get(view)
 }
 
 /// Returns the origin of `token`, if the token readmits a node.
 pub(crate) fn origin(view: &dyn View, token: &TokenId) -> Result<Option<Origin>, StoreError> {
-    get(view, Table::Meta, &key::origin(token))
+    ORIGINS.at(token).get(view)
 }
 
 /// Returns the subject that a join token hands its id over to.
 pub fn handed_over_to(view: &dyn View, token: &TokenId) -> Result<Option<TokenSubject>, StoreError> {
-    get(view, Table::Meta, &key::hand_over(token))
+    HAND_OVERS.at(token).get(view)
 }
 
 /// Returns true if `reason` says that the holder has ended by plan, so that its token is not in other hands.
@@ -288,23 +281,17 @@ impl AnyToken {
 /// Returns the tokens of both kinds that are neither expired, used up nor closed at `now`.
 pub fn open_tokens(view: &dyn View, now: UnixTime) -> Result<Vec<AnyToken>, StoreError> {
     let mut open = Vec::new();
-    let mut add = |token: Option<AnyToken>| {
-        open.extend(token.filter(|token| token.is_open(now)));
-        Ok(true)
-    };
     if cluster(view)?.as_ref().is_some_and(replay::has_life_cycle) {
-        walk_meta(view, META_OPEN_TOKEN, &key::time(now), |(row, _)| match row.last_chunk() {
-            Some(id) => add(AnyToken::read(view, &TokenId::from_bytes(*id))?),
-            None => Ok(true),
-        })?;
+        for row in OPEN_TOKENS.span().since(now).keys(view) {
+            if let Some(id) = row?.key.last_chunk() {
+                open.extend(AnyToken::read(view, &TokenId::from_bytes(*id))?);
+            }
+        }
     } else {
-        walk(view, Table::Tokens, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
-            add(Some(AnyToken::Node(decode(Table::Tokens, &value)?)))
-        })?;
-        walk_meta(view, META_SERVICE_TOKEN, &[], |(_, value)| {
-            add(Some(AnyToken::Service(decode(Table::Meta, &value)?)))
-        })?;
+        open.extend(TOKENS.span().all(view)?.into_iter().map(AnyToken::Node));
+        open.extend(SERVICE_TOKENS.span().all(view)?.into_iter().map(AnyToken::Service));
     }
+    open.retain(|token| token.is_open(now));
     Ok(open)
 }
 

@@ -1,7 +1,6 @@
 //! The required content of the CRLs of the cluster's CAs.
 
 use std::collections::BTreeSet;
-use std::ops::Bound::{Excluded, Included};
 
 use certus_pki::defaults::ROOT_LIFETIME;
 use certus_pki::{Certificate, Reason, Revocation, RevokedCert, Role, Root, Sha256, SpiffeId, UnixTime};
@@ -14,10 +13,13 @@ use super::{
     adopted_cert, adopted_issuers, cluster, company, journal, live_service_certs, managers, revocations_from,
     root_rotation, roots, service_cert, signing_root, trusted_roots,
 };
-use crate::limits::{CHUNK, LISTED_AFTER_EXPIRY, LOADED_WITHIN};
-use crate::record::{Cause, CertRecord, ChainRoot, IssuerCert, RootRecord, ServiceHolder, Task};
+use crate::limits::{LISTED_AFTER_EXPIRY, LOADED_WITHIN};
+use crate::record::{Cause, IssuerCert, RootRecord, ServiceHolder, Task};
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_ISSUER_CERT, META_SERVICE_CERT, decode, get, key, walk, walk_meta};
+use crate::tables::apps::{CHAIN_ROOTS, SERVICE_CERTS};
+use crate::tables::issuers::ISSUER_CERTS;
+use crate::tables::nodes::CERTS;
+use crate::tables::roots::{FORMER_ROOTS, UNDONE_ROOTS};
 
 /// A CA of the cluster, with the certificates that it issued and that were revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,7 +198,7 @@ pub fn issuer_chain(view: &dyn View, issuer_der: &[u8]) -> Result<Vec<Vec<u8>>, 
 pub(crate) fn former_roots(view: &dyn View, at: UnixTime) -> Result<Vec<RootRecord>, StoreError> {
     let mut former = Vec::new();
     for root in roots(view)?.into_iter().filter(|root| !root.active && root.not_after >= at) {
-        if view.get(Table::Meta, &key::former_root(&root.key_hash))?.is_some() {
+        if FORMER_ROOTS.at(root.key_hash).exists(view)? {
             former.push(root);
         }
     }
@@ -206,7 +208,7 @@ pub(crate) fn former_roots(view: &dyn View, at: UnixTime) -> Result<Vec<RootReco
 /// Returns the key identifier of the root that signed an undone root; `None` if `root_id` is not that of an
 /// undone root.
 pub(crate) fn above_undone(view: &dyn View, root_id: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-    Ok(get::<ChainRoot>(view, Table::Meta, &key::undone_root(root_id))?.map(|above| above.root_id))
+    Ok(UNDONE_ROOTS.at(root_id).get(view)?.map(|above| above.root_id))
 }
 
 /// Returns true if a chain leads from `issuer` to a trusted root through a root that can sign no new CRL: a
@@ -244,10 +246,7 @@ pub(crate) fn theft_below_former_root(view: &dyn View, now: UnixTime) -> Result<
 pub(crate) fn has_stray_root(view: &dyn View) -> Result<bool, StoreError> {
     let mut known = BTreeSet::from_iter(roots(view)?.iter().map(RootRecord::key_id));
     // Only the issuers that it has signed tell of a lost root.
-    walk_meta(view, META_ISSUER_CERT, &[], |(_, value)| {
-        known.insert(decode::<IssuerCert>(Table::Meta, &value)?.root_id);
-        Ok(true)
-    })?;
+    known.extend(ISSUER_CERTS.span().all(view)?.into_iter().map(|cert| cert.root_id));
     is_any_stray(view, &known)
 }
 
@@ -310,7 +309,7 @@ fn is_in_use(
     // A root that is being replaced may be about to sign its last CRL.
     let can_wait = root_rotation(view)?.is_none_or(|rotation| rotation.replaced.is_none());
     for cert in live_service_certs(view, now)? {
-        let chain_root = get::<ChainRoot>(view, Table::Meta, &key::chain_root(&cert.cert))?;
+        let chain_root = CHAIN_ROOTS.at(cert.cert).get(view)?;
         if chain_root.is_none_or(|own| own.root_id != root_id) {
             continue;
         }
@@ -336,16 +335,12 @@ fn removed_before_its_turn(view: &dyn View, issuer: &IssuerView) -> Result<Optio
     // After its turn, it may have signed certificates that a restore has lost.
     let turn = issuer.not_after.minus(cluster.settings.issuer_lifetime);
     let Some(at) = owner.and_then(|owner| owner.removed_at).filter(|at| *at < turn) else { return Ok(None) };
-    let (from, mut has_others) = (issuer.key_hash.as_bytes(), false);
-    walk(view, Table::Certs, Included(from), Excluded(&key::after_prefix(from)), CHUNK, |(_, value)| {
-        has_others = decode::<CertRecord>(Table::Certs, &value)?.node.role != Role::Manager;
-        Ok(!has_others)
-    })?;
-    walk_meta(view, &[META_SERVICE_CERT, from].concat(), &[], |_| {
-        has_others = true;
-        Ok(false)
-    })?;
-    Ok((!has_others).then_some(at))
+    for cert in CERTS.under(issuer.key_hash).values(view) {
+        if cert?.node.role != Role::Manager {
+            return Ok(None);
+        }
+    }
+    Ok(SERVICE_CERTS.under(issuer.key_hash).is_empty(view)?.then_some(at))
 }
 
 /// Returns every unexpired certificate of the issuers that have ended, with the key identifier of its root.

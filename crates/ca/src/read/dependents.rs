@@ -5,9 +5,10 @@ use certus_pki::{CertId, NodeId, SpiffeId, UnixTime};
 
 use super::credential::Permit;
 use super::{admission, cert, node, service_cert};
-use crate::record::{NodeRecord, NodeState, ServiceCert, ServiceHolder, WorkloadRule};
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_WORKLOAD_RULE, decode, key, walk_meta};
+use crate::record::{NodeRecord, NodeState, RuleId, ServiceCert, ServiceHolder, WorkloadRule};
+use crate::store::{StoreError, View};
+use crate::tables::Slash;
+use crate::tables::apps::{DEPENDENTS, WORKLOAD_RULES};
 
 /// Returns the ids of the certificates that `worker` requested and that have not expired at `now`, earliest
 /// expiry first.
@@ -16,12 +17,7 @@ pub(crate) fn dependent_ids(
     worker: &SpiffeId,
     now: UnixTime,
 ) -> Result<Vec<CertId>, StoreError> {
-    let mut ids = Vec::new();
-    walk_meta(view, &key::dependents(worker), &key::time(now), |(row, _)| {
-        ids.push(key::cert_at_end(Table::Meta, &row)?);
-        Ok(true)
-    })?;
-    Ok(ids)
+    DEPENDENTS.under(Slash(worker)).since(now).keys(view).map(|row| row?.cert()).collect()
 }
 
 /// Returns the certificates that `worker` requested and that are neither revoked nor expired at `now`.
@@ -81,12 +77,10 @@ pub(crate) fn active_parent(view: &dyn View, worker: &SpiffeId) -> Result<Option
 
 /// Returns the rules of a workload, or those of all workloads.
 pub fn workload_rules(view: &dyn View, workload: Option<&NodeId>) -> Result<Vec<WorkloadRule>, StoreError> {
-    let prefix = workload.map_or_else(|| META_WORKLOAD_RULE.to_vec(), key::workload_rules);
-    let mut rules: Vec<WorkloadRule> = Vec::new();
-    walk_meta(view, &prefix, &[], |(_, value)| {
-        rules.push(decode(Table::Meta, &value)?);
-        Ok(true)
-    })?;
+    let mut rules = match workload {
+        Some(workload) => WORKLOAD_RULES.under(Slash(RuleId::of(workload, "").workload)).all(view)?,
+        None => WORKLOAD_RULES.span().all(view)?,
+    };
     rules.sort_by(|one, other| (&one.workload, &one.nodes).cmp(&(&other.workload, &other.nodes)));
     Ok(rules)
 }

@@ -5,8 +5,8 @@ use certus_pki::{CertId, Reason, UnixTime};
 
 use super::{cert, node};
 use crate::record::{CertRecord, IssueReason, NodeState};
-use crate::store::{StoreError, Table, View};
-use crate::tables::{get_required, key};
+use crate::store::{StoreError, View};
+use crate::tables::nodes::CERTS;
 
 /// The current state of the node that a certificate was issued to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub fn successor(view: &dyn View, id: &CertId) -> Result<Successor, StoreError> 
         return Ok(Successor::Unknown);
     };
     let Some(node) = node(view, &given.node)? else { return Ok(Successor::Unknown) };
-    let newest: CertRecord = get_required(view, Table::Certs, &key::cert(&node.newest))?;
+    let newest = CERTS.at(node.newest).required(view)?;
     let revoked = match node.state {
         NodeState::Revoked { at, reason } => Some((at, reason)),
         // The node was replaced: older certificates belong to the former one.

@@ -4,31 +4,23 @@ use std::collections::BTreeSet;
 
 use certus_pki::UnixTime;
 
-use super::{Credential, admission_rules, suspended_accounts, suspended_since, workload_rules};
-use super::{Permit, permits};
+use super::{
+    Credential, Permit, admission_rules, permits, suspended_accounts, suspended_since, workload_rules,
+};
 use crate::record::{AccountId, AdmissionRule, Incident, Suspendable, Suspension};
 use crate::refusal::RuleRefusal;
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_INCIDENT, decode, key, walk_meta};
+use crate::store::{StoreError, View};
+use crate::tables::Slash;
+use crate::tables::incidents::{INCIDENTS, SUSPENSIONS};
 
 /// Returns all incidents, oldest first.
 pub(crate) fn incidents(view: &dyn View) -> Result<Vec<Incident>, StoreError> {
-    let mut all = Vec::new();
-    walk_meta(view, META_INCIDENT, &[], |(_, value)| {
-        all.push(decode(Table::Meta, &value)?);
-        Ok(true)
-    })?;
-    Ok(all)
+    INCIDENTS.span().all(view)
 }
 
 /// Returns the suspensions of a credential, also the confirmed ones.
 pub(crate) fn suspensions(view: &dyn View, credential: Credential) -> Result<Vec<Suspension>, StoreError> {
-    let mut all = Vec::new();
-    walk_meta(view, &key::suspensions(credential), &[], |(_, value)| {
-        all.push(decode(Table::Meta, &value)?);
-        Ok(true)
-    })?;
-    Ok(all)
+    SUSPENSIONS.under(Slash(credential)).all(view)
 }
 
 /// Returns the numbers of the incidents that keep a credential suspended.

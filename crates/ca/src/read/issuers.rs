@@ -9,9 +9,13 @@ use super::{
     cluster, issuer, issuers, managers, node, open_tasks, service_issuer, service_issuers, signing_root, uses,
 };
 use crate::limits::PLAN_TOLERANCE;
-use crate::record::{IssuerCert, IssuerEnd, ManagerRecord, SharedKey, Since, Task};
+use crate::record::{IssuerCert, IssuerEnd, ManagerRecord, Task};
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_LOST_ISSUER, META_UNRECORDED_DISTRUSTED, decode, get, key, walk_meta};
+use crate::tables::Slash;
+use crate::tables::issuers::{
+    ABANDONED_ISSUERS, ISSUER_CERTS, ISSUER_ENDS, LISTING_ISSUERS, LOST_ISSUERS, SHARED_KEYS, SIGNED_UNTIL,
+    UNRECORDED_DISTRUSTED,
+};
 
 /// The kind of certificates that an issuer signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,10 +100,9 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
             // Without a manager it signs nothing, unless no manager has its number yet.
             let removed_at =
                 owner.map_or((!managers.is_empty()).then_some(added_at), |owner| owner.removed_at);
-            let abandoned = get::<Since>(view, Table::Meta, &key::abandoned_issuer(&key_hash))?;
+            let abandoned = ABANDONED_ISSUERS.at(key_hash).get(view)?;
             let removed_at = abandoned.map(|since| since.at).or(removed_at);
-            let end =
-                if active { None } else { get::<IssuerEnd>(view, Table::Meta, &key::issuer_end(&key_hash))? };
+            let end = if active { None } else { ISSUER_ENDS.at(key_hash).get(view)? };
             let signed_until = signed_until(view, &key_hash)?;
             let state = match (active, end, removed_at) {
                 (_, Some(IssuerEnd { distrusted: true, .. }), _) => IssuerState::Distrusted,
@@ -118,7 +121,7 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
             let (manager, member) = owner.map(|owner| (owner.node.clone(), owner.member)).unzip();
             let is_kept = abandoned.is_some()
                 && owner.is_some_and(|owner| owner.removed_at.is_none())
-                && view.get(Table::Meta, &key::listing_issuer(&key_hash))?.is_some();
+                && LISTING_ISSUERS.at(key_hash).exists(view)?;
             let shared = shared_key(view, &key_hash)?;
             let is_shared = shared.as_ref().is_some_and(|sealed| !sealed.is_empty());
             all.push(IssuerView {
@@ -193,22 +196,17 @@ pub(crate) fn manager_below(view: &dyn View, issuer: &IssuerView) -> Result<Opti
 
 /// Returns the sealed private key of an issuer, if its manager has shared it.
 pub fn shared_key(view: &dyn View, issuer: &Sha256) -> Result<Option<Vec<u8>>, StoreError> {
-    Ok(get::<SharedKey>(view, Table::Meta, &key::shared_key(issuer))?.map(|key| key.sealed))
+    Ok(SHARED_KEYS.at(issuer).get(view)?.map(|key| key.sealed))
 }
 
 /// Returns the latest expiry of an issuer's certificates that outlive those of nodes, if it has signed any.
 pub(crate) fn signed_until(view: &dyn View, issuer: &Sha256) -> Result<Option<UnixTime>, StoreError> {
-    Ok(get::<Since>(view, Table::Meta, &key::signed_until(issuer))?.map(|latest| latest.at))
+    Ok(SIGNED_UNTIL.at(issuer).get(view)?.map(|latest| latest.at))
 }
 
 /// Returns the certificates of an issuer, apart from the one in its record.
 pub(crate) fn further_certs(view: &dyn View, issuer: &Sha256) -> Result<Vec<IssuerCert>, StoreError> {
-    let mut certs = Vec::new();
-    walk_meta(view, &key::issuer_certs(issuer), &[], |(_, value)| {
-        certs.push(decode(Table::Meta, &value)?);
-        Ok(true)
-    })?;
-    Ok(certs)
+    ISSUER_CERTS.under(Slash(issuer)).all(view)
 }
 
 /// Returns the known certificates of an issuer that have not expired at `now`. The issuer need not be on record.
@@ -234,24 +232,18 @@ pub(crate) fn issuer_certs(
 /// Returns the distrusted issuers that have not expired, and of which only nodes knew the key after a
 /// restore.
 pub fn unrecorded_distrusted(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerRef>, StoreError> {
-    let mut issuers = Vec::new();
-    walk_meta(view, META_UNRECORDED_DISTRUSTED, &[], |(_, value)| {
-        let issuer: IssuerRef = decode(Table::Meta, &value)?;
-        issuers.extend((issuer.not_after >= now).then_some(issuer));
-        Ok(true)
-    })?;
-    Ok(issuers)
+    UNRECORDED_DISTRUSTED.span().filter(view, |issuer| issuer.not_after >= now)
 }
 
 /// Returns the issuers that workers have returned in their journals. Each pair has the key of the manager's oldest issuer,
 /// and then the issuer's own.
 fn returned_issuers(view: &dyn View) -> Result<Vec<(Sha256, Sha256)>, StoreError> {
     let mut lost = Vec::new();
-    walk_meta(view, META_LOST_ISSUER, &[], |(row, _)| {
-        let owner = row[META_LOST_ISSUER.len()..].first_chunk().copied().map(Sha256::from_bytes);
-        lost.extend(owner.zip(row.last_chunk().copied().map(Sha256::from_bytes)));
-        Ok(true)
-    })?;
+    for row in LOST_ISSUERS.span().keys(view) {
+        if let [owner, issuer] = row?.suffix().as_chunks().0 {
+            lost.push((Sha256::from_bytes(*owner), Sha256::from_bytes(*issuer)));
+        }
+    }
     Ok(lost)
 }
 

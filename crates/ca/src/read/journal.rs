@@ -5,7 +5,18 @@ mod origins;
 mod reports;
 
 use certus_pki::defaults::{BACKDATE, MANUAL_LIFETIME_MAX};
-use certus_pki::{CertId, Certificate, Epoch, NodeId, Role, Sha256, SpiffeId, UnixTime};
+use certus_pki::{CertId, Certificate, Epoch, Feature, NodeId, Role, Sha256, SpiffeId, UnixTime};
+
+use super::{admission, cert, epoch, node, restored_copy, revocation, service_cert, terms, token};
+use crate::record::{
+    AccountId, BlockTarget, Cause, CertOrigin, CertRecord, Credential, JournalEntry, JournalHead, JournalRow,
+    LastCommitted, NodeRecord, NodeState, Receipt, Restore, ServiceHolder, Task, Withdrawal, WorkloadRule,
+};
+use crate::store::{StoreError, View};
+use crate::tables::Slash;
+use crate::tables::journal::{
+    JOURNAL, JOURNAL_HEAD, JOURNAL_ORDER, LAST_COMMITTED, RECEIPTS, RESTORES, RETURNED,
+};
 
 pub(crate) use self::hold::unconfirmed_rules;
 pub use self::hold::{
@@ -20,19 +31,8 @@ pub(crate) use origins::{
 };
 pub use origins::{lost_names, receipts_called};
 
-use super::{admission, cert, epoch, node, restored_copy, revocation, service_cert, terms, token};
-use crate::record::{
-    AccountId, BlockTarget, Cause, CertOrigin, CertRecord, Credential, JournalEntry, JournalHead, JournalRow,
-    LastCommitted, NodeRecord, NodeState, Receipt, Restore, ServiceHolder, Task, Withdrawal, WorkloadRule,
-};
-use crate::store::{StoreError, Table, View};
-use crate::tables::{
-    META_JOURNAL, META_JOURNAL_HEAD, META_JOURNAL_ORDER, META_RECEIPT, META_RESTORE, decode, get,
-    get_required, key, walk_meta,
-};
-
 pub(crate) fn head(view: &dyn View) -> Result<Option<JournalHead>, StoreError> {
-    get(view, Table::Meta, META_JOURNAL_HEAD)
+    JOURNAL_HEAD.get(view)
 }
 
 /// Returns the epoch after which the journal has every withdrawal; `None` if the cluster keeps no journal yet.
@@ -46,10 +46,12 @@ pub(crate) fn walk_after(
     revision: u64,
     mut each: impl FnMut(JournalRow) -> bool,
 ) -> Result<(), StoreError> {
-    walk_meta(view, META_JOURNAL_ORDER, &key::number(revision.saturating_add(1)), |(index, _)| {
-        let row = index.get(META_JOURNAL_ORDER.len() + size_of::<u64>()..).unwrap_or_default();
-        Ok(each(get_required(view, Table::Meta, &[META_JOURNAL, row].concat())?))
-    })
+    for index in JOURNAL_ORDER.span().since(revision.saturating_add(1)).keys(view) {
+        if !each(JOURNAL.raw(index?.suffix().get(size_of::<u64>()..).unwrap_or_default()).required(view)?) {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the entries that came on record after `revision`, oldest first.
@@ -64,12 +66,11 @@ pub fn after(view: &dyn View, revision: u64) -> Result<Vec<JournalRow>, StoreErr
 
 /// Returns the last entry of each generation for one subject.
 pub(crate) fn about(view: &dyn View, subject: &Sha256) -> Result<Vec<JournalEntry>, StoreError> {
-    let mut entries = Vec::new();
-    walk_meta(view, &[META_JOURNAL, subject.as_bytes()].concat(), &[], |(_, value)| {
-        entries.push(decode::<JournalRow>(Table::Meta, &value)?.entry);
-        Ok(true)
-    })?;
-    Ok(entries)
+    // Earlier versions have found no entry of such a subject.
+    if subject.as_bytes().ends_with(&[u8::MAX]) && !super::uses(view, Feature::SafeDefaults)? {
+        return Ok(Vec::new());
+    }
+    JOURNAL.under(subject).values(view).map(|row| Ok(row?.entry)).collect()
 }
 
 pub(crate) fn row(
@@ -77,7 +78,7 @@ pub(crate) fn row(
     subject: &Sha256,
     generation: u64,
 ) -> Result<Option<JournalRow>, StoreError> {
-    get(view, Table::Meta, &key::journal(subject, generation))
+    JOURNAL.at((subject, generation)).get(view)
 }
 
 /// Returns true if the record has lost the command of `entry`, and has no later word on its subject from then.
@@ -102,7 +103,7 @@ fn may_be_uncommitted(view: &dyn View, row: &JournalRow) -> Result<bool, StoreEr
 
 /// Returns the last epoch that the data of `restore` certainly shares with the lost managers.
 fn last_committed(view: &dyn View, restore: &Restore) -> Result<Epoch, StoreError> {
-    let last: Option<LastCommitted> = get(view, Table::Meta, &key::last_committed(restore.generation))?;
+    let last: Option<LastCommitted> = LAST_COMMITTED.at(restore.generation).get(view)?;
     Ok(last.map_or(restore.from, |last| last.epoch))
 }
 
@@ -127,12 +128,7 @@ pub fn ends_on_record(view: &dyn View, reached: Epoch) -> Result<Vec<Epoch>, Sto
 
 /// Returns the restores and recoveries that led to this state, oldest first.
 pub fn restores(view: &dyn View) -> Result<Vec<Restore>, StoreError> {
-    let mut all = Vec::new();
-    walk_meta(view, META_RESTORE, &[], |(_, value)| {
-        all.push(decode(Table::Meta, &value)?);
-        Ok(true)
-    })?;
-    Ok(all)
+    RESTORES.span().all(view)
 }
 
 /// Returns the restores and recoveries from before which a certificate can still be valid, oldest first.
@@ -149,7 +145,7 @@ pub fn recent_restores(view: &dyn View, now: UnixTime) -> Result<Vec<Restore>, S
 
 /// Returns the restore or recovery that began `generation`.
 pub fn restore_of(view: &dyn View, generation: u64) -> Result<Option<Restore>, StoreError> {
-    if generation == 0 { Ok(None) } else { get(view, Table::Meta, &key::restore(generation)) }
+    if generation == 0 { Ok(None) } else { RESTORES.at(generation).get(view) }
 }
 
 /// Returns the restore or recovery that began the current generation.
@@ -239,7 +235,7 @@ pub(crate) fn recorded_receipt(
     worker: &SpiffeId,
     id: &CertId,
 ) -> Result<Option<Receipt>, StoreError> {
-    get(view, Table::Meta, &key::receipt(worker, id))
+    RECEIPTS.at((Slash(worker), id)).get(view)
 }
 
 /// Returns the receipts of one worker or of all, for the valid certificates that are on no other record.
@@ -249,13 +245,11 @@ pub(crate) fn receipts(
     now: UnixTime,
 ) -> Result<Vec<Receipt>, StoreError> {
     let mut all = Vec::new();
-    walk_meta(view, &worker.map_or_else(|| META_RECEIPT.to_vec(), key::receipts), &[], |(_, value)| {
-        let receipt: Receipt = decode(Table::Meta, &value)?;
-        if is_unrecorded(view, &receipt, now)? {
-            all.push(receipt);
-        }
-        Ok(true)
-    })?;
+    for receipt in worker.map_or_else(|| RECEIPTS.span(), |worker| RECEIPTS.under(Slash(worker))).values(view)
+    {
+        let receipt = receipt?;
+        all.extend(is_unrecorded(view, &receipt, now)?.then_some(receipt));
+    }
     Ok(all)
 }
 
@@ -303,7 +297,7 @@ pub fn is_from_lost_restore(view: &dyn View, holder: &SpiffeId, id: &CertId) -> 
 
 /// Returns true if a worker has returned all that it has kept to the managers of `generation`.
 pub fn has_returned(view: &dyn View, worker: &SpiffeId, generation: u64) -> Result<bool, StoreError> {
-    Ok(view.get(Table::Meta, &key::returned(generation, worker))?.is_some())
+    Ok(RETURNED.at((generation, worker)).exists(view)?)
 }
 
 /// Returns true for a worker from before `restore` that has returned nothing since, and whose certificate is not revoked.

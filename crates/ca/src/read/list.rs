@@ -1,18 +1,18 @@
 //! Paged lists. A filter without an index reads a limited number of rows for each page, so a page with a
 //! cursor may be short or even empty.
 
-use std::ops::Bound;
-
-use certus_pki::{CertId, NodeId, Role, Serial, SerialPart, Sha256, SpiffeId, UnixTime};
+use certus_pki::{NodeId, Role, Serial, SerialPart, Sha256, SpiffeId, UnixTime};
 
 use super::{cert, cluster, is_forgotten, issuers, live_certs, node};
 use crate::format::Document;
-use crate::limits::CHUNK;
-use crate::read::page::{Cursor, Page, Range, page};
-use crate::record::meta::AuditHead;
+use crate::read::page::{Cursor, Page, page, page_of};
 use crate::record::{AuditRecord, CertRecord, DueNode, NodeRecord, NodeState, TokenRecord};
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_AUDIT, decode, get, get_required, key, walk};
+use crate::tables::cluster::{AUDIT, AUDIT_HEAD};
+use crate::tables::issuers::ISSUERS;
+use crate::tables::nodes::{CERTS, CERTS_BY_EXPIRY, CERTS_BY_NODE, DUE, NODES};
+use crate::tables::tokens::TOKENS;
+use crate::tables::{Nul, Rows, Slash, Span, deadline_and_node, decode};
 
 /// A filter for nodes. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -126,8 +126,8 @@ pub fn nodes(
     after: Option<&Cursor>,
     limit: usize,
 ) -> Result<Page<NodeRecord>, StoreError> {
-    let ranges = Range::of_nodes(Table::Nodes, None, filter.role, filter.id_prefix.as_deref());
-    page(view, &ranges, after, limit, |(_, value)| {
+    let ranges = spans_of_nodes(NODES, filter.role, filter.id_prefix.as_deref());
+    page(view, &ranges, after, limit, |_, value| {
         let record: NodeRecord = decode(Table::Nodes, value)?;
         let is_active = record.state == NodeState::Active;
         let wanted = matches_name(filter.role, filter.id_prefix.as_deref(), &record.identity)
@@ -141,15 +141,8 @@ pub fn nodes(
 /// Returns the number of active nodes. Each active manager and worker has one deadline, so counting the
 /// deadlines avoids reading the nodes. Clients are few.
 pub fn active_nodes(view: &dyn View) -> Result<u64, StoreError> {
-    let mut count = view.rows(Table::Due)?;
-    let from = key::role(Role::Client);
-    let to = key::after_prefix(&key::role(Role::Client));
-    walk(view, Table::Nodes, Bound::Included(&from), Bound::Excluded(&to), CHUNK, |(_, row)| {
-        let client: NodeRecord = decode(Table::Nodes, &row)?;
-        count += u64::from(client.state == NodeState::Active);
-        Ok(true)
-    })?;
-    Ok(count)
+    let clients = super::active_of_role(view, Role::Client)?;
+    Ok(view.rows(Table::Due)? + clients.len() as u64)
 }
 
 /// Returns the nodes with this id in any role.
@@ -170,13 +163,16 @@ pub fn certs(
     after: Option<&Cursor>,
     limit: usize,
 ) -> Result<Page<CertRecord>, StoreError> {
-    let by_node =
-        |table| Range::of_nodes(table, filter.node.as_ref(), filter.role, filter.id_prefix.as_deref());
+    let (role, prefix) = (filter.role, filter.id_prefix.as_deref());
     if filter.uses_node_index() && filter.newest && !filter.has_all_valid() {
         // One row for each node, regardless of its number of certificates.
-        return page(view, &by_node(Table::Nodes), after, limit, |(_, value)| {
+        let spans = filter
+            .node
+            .as_ref()
+            .map_or_else(|| spans_of_nodes(NODES, role, prefix), |node| vec![NODES.at(node).span()]);
+        return page(view, &spans, after, limit, |_, value| {
             let node: NodeRecord = decode(Table::Nodes, value)?;
-            let record: CertRecord = get_required(view, Table::Certs, &key::cert(&node.newest))?;
+            let record = CERTS.at(node.newest).required(view)?;
             match filter.live_at.filter(|_| record.revoked.is_some() && node.state == NodeState::Active) {
                 Some(at) => {
                     Ok(live_certs(view, &node.identity, at)?.pop().filter(|older| filter.matches(older)))
@@ -191,17 +187,15 @@ pub fn certs(
     {
         return Ok(page);
     }
-    let (table, ranges) = if filter.uses_node_index() {
-        (Table::ByNode, by_node(Table::ByNode))
-    } else {
-        let from = filter.live_at.max(filter.expiring_after);
-        let from = from.map(|at| key::time(at).to_vec()).unwrap_or_default();
-        let to = filter.expiring_before.map(|before| key::time(before).to_vec());
-        (Table::ByExpiry, vec![Range { table: Table::ByExpiry, from, to }])
+    let spans = match &filter.node {
+        _ if !filter.uses_node_index() => vec![
+            CERTS_BY_EXPIRY.span().between(filter.live_at.max(filter.expiring_after), filter.expiring_before),
+        ],
+        Some(node) => vec![CERTS_BY_NODE.under(Nul(node))],
+        None => spans_of_nodes(CERTS_BY_NODE, role, prefix),
     };
-    let mut found = page(view, &ranges, after, limit, |(row, _)| {
-        let id = key::cert_at_end(table, row)?;
-        let record: CertRecord = get_required(view, Table::Certs, &key::cert(&id))?;
+    let mut found = page(view, &spans, after, limit, |row, _| {
+        let record = CERTS.at(row.cert()?).required(view)?;
         let wanted = filter.matches(&record) && (!filter.newest || filter.matches_current(view, &record)?);
         Ok(wanted.then_some(record))
     })?;
@@ -230,17 +224,16 @@ fn expired_page(
         Some(_) => return Ok(None),
     };
     let Some(cluster) = cluster(view)? else { return Ok(None) };
-    let due = Range { table: Table::Due, from: Vec::new(), to: Some(key::time(at).to_vec()) };
-    let page = page(view, &[due], after.as_ref(), limit, |(row, _)| {
-        let (_, identity) = key::due_parts(&cluster.name, row)?;
+    let page = page(view, &[DUE.span().before(at)], after.as_ref(), limit, |row, _| {
+        let (_, identity) = deadline_and_node(&cluster.name, row.suffix())?;
         let Some(node) = node(view, &identity)? else { return Ok(None) };
-        let record: CertRecord = get_required(view, Table::Certs, &key::cert(&node.newest))?;
+        let record = CERTS.at(node.newest).required(view)?;
         Ok((record.not_after < at && filter.matches_newest(&record, &node)).then_some(record))
     })?;
     let next = match page.next {
         Some(Cursor(row)) => [&[ENDED][..], &row].concat(),
         None if page.items.is_empty() && after.is_none() => return Ok(None),
-        None => key::time(at).to_vec(),
+        None => CERTS_BY_EXPIRY.span().since(at).from,
     };
     Ok(Some(Page { items: page.items, next: Some(Cursor(next)) }))
 }
@@ -252,12 +245,9 @@ const ENDED: u8 = 0;
 /// Returns the certificates with this serial, one for each issuer that used it. By I5 there is at most one.
 pub fn certs_by_serial(view: &dyn View, serial: &Serial) -> Result<Vec<CertRecord>, StoreError> {
     let mut found = Vec::new();
-    walk(view, Table::Issuers, Bound::Unbounded, Bound::Unbounded, CHUNK, |(issuer, _)| {
-        // A certificate's key consists of its issuer's key and the serial.
-        let row = [&issuer[..], serial.as_bytes()].concat();
-        found.extend(get::<CertRecord>(view, Table::Certs, &row)?);
-        Ok(true)
-    })?;
+    for issuer in ISSUERS.span().keys(view) {
+        found.extend(CERTS.raw((issuer?.suffix(), serial)).get(view)?);
+    }
     Ok(found)
 }
 
@@ -271,14 +261,12 @@ pub fn certs_like(view: &dyn View, part: &SerialPart, limit: usize) -> Result<Ve
         for width in (digits.len().next_multiple_of(2)..=2 * Serial::BYTES_MAX).step_by(2) {
             let edges = [format!("{digits:0<width$}"), format!("{digits:f<width$}")];
             let [Ok(from), Ok(to)] = edges.map(|edge| edge.parse::<Serial>()) else { continue };
-            let [from, to] = [from, to].map(|serial| key::cert(&CertId { issuer: issuer.key_hash, serial }));
-            walk(view, Table::Certs, Bound::Included(&from), Bound::Included(&to), CHUNK, |(_, value)| {
-                let record: CertRecord = decode(Table::Certs, &value)?;
-                if part.is_of(&record.cert.serial) {
-                    found.push(record);
+            for record in CERTS.under(issuer.key_hash).since(from).before(Nul(to)).values(view) {
+                found.extend(Some(record?).filter(|record| part.is_of(&record.cert.serial)));
+                if found.len() >= limit {
+                    break;
                 }
-                Ok(found.len() < limit)
-            })?;
+            }
         }
     }
     found.truncate(limit);
@@ -291,25 +279,25 @@ pub fn tokens(
     after: Option<&Cursor>,
     limit: usize,
 ) -> Result<Page<TokenRecord>, StoreError> {
-    every(view, Table::Tokens, after, limit)
+    page_of(view, TOKENS, after, limit)
 }
 
 /// Returns the cursor before the last `count` audit records; `None` if there are no more than that.
 pub fn before_last(view: &dyn View, count: u64) -> Result<Option<Cursor>, StoreError> {
-    let head: Option<AuditHead> = get(view, Table::Meta, META_AUDIT)?;
+    let head = AUDIT_HEAD.get(view)?;
     let before = head.map_or(0, |head| head.count).saturating_sub(count);
-    Ok((before > 0).then(|| Cursor(key::number(before))))
+    Ok((before > 0).then(|| after_audit_record(before)))
 }
 
 /// Returns the cursor after the audit record with this number.
 pub fn after_audit_record(number: u64) -> Cursor {
-    Cursor(key::number(number))
+    Cursor(AUDIT.at(number).key.into_owned())
 }
 
 /// Returns the number and the hash of the newest audit record, as they were when it was written. The table
 /// does not show whether its last records were deleted or changed.
 pub fn audit_end(view: &dyn View) -> Result<Option<(u64, Sha256)>, StoreError> {
-    let head: Option<AuditHead> = get(view, Table::Meta, META_AUDIT)?;
+    let head = AUDIT_HEAD.get(view)?;
     Ok(head.map(|head| (head.count, head.hash)))
 }
 
@@ -320,7 +308,7 @@ pub fn audit_hash(record: &AuditRecord) -> Sha256 {
 
 /// Lists audit records, oldest first.
 pub fn audit(view: &dyn View, after: Option<&Cursor>, limit: usize) -> Result<Page<AuditRecord>, StoreError> {
-    every(view, Table::Audit, after, limit)
+    page_of(view, AUDIT, after, limit)
 }
 
 /// Returns the results of `select` for the managers and workers whose renewal deadline is before `before`,
@@ -333,24 +321,22 @@ pub fn due<T>(
     mut select: impl FnMut(DueNode) -> Result<Option<T>, StoreError>,
 ) -> Result<Vec<T>, StoreError> {
     let Some(cluster) = cluster(view)? else { return Ok(Vec::new()) };
-    let to = key::time(before);
     let mut selected = Vec::new();
-    walk(view, Table::Due, Bound::Unbounded, Bound::Excluded(&to), CHUNK, |(row, _)| {
+    for row in DUE.span().before(before).keys(view) {
         if selected.len() == limit {
-            return Ok(false);
+            break;
         }
-        let (renew_by, node) = key::due_parts(&cluster.name, &row)?;
+        let (renew_by, node) = deadline_and_node(&cluster.name, row?.suffix())?;
         selected.extend(select(DueNode { node, renew_by })?);
-        Ok(true)
-    })?;
+    }
     Ok(selected)
 }
 
-fn every<T: Document>(
-    view: &dyn View,
-    table: Table,
-    after: Option<&Cursor>,
-    limit: usize,
-) -> Result<Page<T>, StoreError> {
-    page(view, &[Range::all(table)], after, limit, |(_, value)| decode(table, value).map(Some))
+/// Returns the rows of the nodes with this role and id prefix. The keys of `rows` begin with a node.
+fn spans_of_nodes<K, V>(rows: Rows<K, V>, role: Option<Role>, prefix: Option<&str>) -> Vec<Span<V>> {
+    let roles = Role::ALL.into_iter().filter(|own| role.is_none_or(|role| role == *own));
+    let mut spans =
+        Vec::from_iter(roles.map(|role| rows.under((Slash(role.as_str()), prefix.unwrap_or_default()))));
+    spans.sort_by(|first, second| first.from.cmp(&second.from));
+    spans
 }

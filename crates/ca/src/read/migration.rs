@@ -1,31 +1,28 @@
 //! Derives the blocks and incidents that versions before the feature `withdrawals` did not record.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::Unbounded;
 
 use certus_pki::{Reason, SpiffeId, UnixTime};
 
 use super::incidents::suspended;
 use super::{Credential, Holder, HolderKind, admission, cert, each_change, is_forgotten, new_block};
-use crate::limits::CHUNK;
 use crate::record::{
     Block, BlockTarget, Event, Incident, LifeCycleEvent, NodeRecord, NodeState, Suspendable, TokenSubject,
 };
-use crate::store::{StoreError, Table, View};
-use crate::tables::{decode, walk};
+use crate::store::{StoreError, View};
+use crate::tables::nodes::NODES;
 
 /// Returns the blocks that the revoked records of earlier versions stand for, in the order of their rows.
 pub(crate) fn implied_blocks(view: &dyn View, now: UnixTime) -> Result<Vec<Block>, StoreError> {
     let mut revoked = Vec::new();
-    walk(view, Table::Nodes, Unbounded, Unbounded, CHUNK, |(_, row)| {
-        let record: NodeRecord = decode(Table::Nodes, &row)?;
+    for record in NODES.span().values(view) {
+        let record = record?;
         if let NodeState::Revoked { at, reason } = record.state
             && is_blocked_by_record(view, &record, now)?
         {
             revoked.push((record.identity, at, reason));
         }
-        Ok(true)
-    })?;
+    }
     if revoked.is_empty() {
         return Ok(Vec::new());
     }

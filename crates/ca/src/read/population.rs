@@ -1,21 +1,20 @@
 //! The holders of all kinds: who has a certificate of the cluster, and how each was admitted.
 
-use std::ops::Bound;
-
 use certus_pki::defaults::PODS_FORGOTTEN_AFTER;
 use certus_pki::{CertId, Role, SpiffeId, UnixTime};
 
-use super::Credential;
 use super::credential::{AnyToken, open_tokens, terms};
-use super::{admission, cert, cluster, is_forgotten, managers, node, policy, service_cert, token};
-use crate::limits::CHUNK;
+use super::{
+    Credential, admission, cert, cluster, is_forgotten, managers, node, policy, service_cert, token,
+};
 use crate::record::{
     AdoptedCert, NodeRecord, NodeState, Selection, ServiceAccount, ServiceCert, ServiceHolder,
 };
-use crate::store::{StoreError, Table, View};
-use crate::tables::{
-    META_ADOPTED_CERT, META_SERVICE_ACCOUNT, META_SERVICE_EXPIRY, decode, key, walk, walk_meta,
-};
+use crate::store::{StoreError, View};
+use crate::tables::adopted::ADOPTED_CERTS;
+use crate::tables::apps::{ACCOUNTS, SERVICE_CERTS_BY_EXPIRY};
+use crate::tables::nodes::{DUE, NODES};
+use crate::tables::{Slash, deadline_and_node};
 
 /// The kinds of holders. Exhaustive on purpose: every event must handle a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -211,10 +210,9 @@ pub fn holders(view: &dyn View, now: UnixTime) -> Result<Vec<Holder>, StoreError
     let Some(cluster) = cluster(view)? else { return Ok(Vec::new()) };
     let mut all = Vec::new();
     // Each active manager and worker has a deadline, so this reads no revoked ones.
-    walk(view, Table::Due, Bound::Unbounded, Bound::Unbounded, CHUNK, |(row, _)| {
-        all.extend(node_holder(view, &key::due_parts(&cluster.name, &row)?.1)?);
-        Ok(true)
-    })?;
+    for row in DUE.span().keys(view) {
+        all.extend(node_holder(view, &deadline_and_node(&cluster.name, row?.suffix())?.1)?);
+    }
     let operators = active_of_role(view, Role::Client)?;
     all.extend(operators.into_iter().map(|node| Holder::Node(HolderKind::Operator, node)));
     all.extend(holders_except_nodes(view, now)?);
@@ -224,25 +222,15 @@ pub fn holders(view: &dyn View, now: UnixTime) -> Result<Vec<Holder>, StoreError
 /// Returns the certificates of services and of the adopted CA that are neither revoked nor expired at `now`.
 pub fn holders_except_nodes(view: &dyn View, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
     let mut all = Vec::from_iter(live_service_certs(view, now)?.into_iter().map(Holder::Service));
-    walk_meta(view, META_ADOPTED_CERT, &[], |(_, value)| {
-        let cert: AdoptedCert = decode(Table::Meta, &value)?;
-        all.extend((cert.revoked.is_none() && now <= cert.not_after).then_some(Holder::Adopted(cert)));
-        Ok(true)
-    })?;
+    let adopted =
+        ADOPTED_CERTS.span().filter(view, |cert| cert.revoked.is_none() && now <= cert.not_after)?;
+    all.extend(adopted.into_iter().map(Holder::Adopted));
     Ok(all)
 }
 
 /// Returns the active nodes of a role.
 pub fn active_of_role(view: &dyn View, role: Role) -> Result<Vec<NodeRecord>, StoreError> {
-    let from = key::role(role);
-    let to = key::after_prefix(&key::role(role));
-    let mut active = Vec::new();
-    walk(view, Table::Nodes, Bound::Included(&from), Bound::Excluded(&to), CHUNK, |(_, row)| {
-        let node: NodeRecord = decode(Table::Nodes, &row)?;
-        active.extend((node.state == NodeState::Active).then_some(node));
-        Ok(true)
-    })?;
-    Ok(active)
+    NODES.under(Slash(role.as_str())).filter(view, |node| node.state == NodeState::Active)
 }
 
 /// Returns the active nodes of role manager that are not members.
@@ -259,21 +247,13 @@ pub(crate) fn joining_managers(view: &dyn View) -> Result<Vec<NodeRecord>, Store
 /// Returns the service certificates that are neither revoked nor expired at `now`.
 pub fn live_service_certs(view: &dyn View, now: UnixTime) -> Result<Vec<ServiceCert>, StoreError> {
     let mut live = Vec::new();
-    walk_meta(view, META_SERVICE_EXPIRY, &key::time(now), |(row, _)| {
-        let cert = service_cert(view, &key::cert_at_end(Table::Meta, &row)?)?;
-        live.extend(cert.filter(|cert| cert.is_live(now)));
-        Ok(true)
-    })?;
+    for row in SERVICE_CERTS_BY_EXPIRY.span().since(now).keys(view) {
+        live.extend(service_cert(view, &row?.cert()?)?.filter(|cert| cert.is_live(now)));
+    }
     Ok(live)
 }
 
 /// Returns the ACME accounts that were not deactivated.
 pub(crate) fn accounts(view: &dyn View) -> Result<Vec<ServiceAccount>, StoreError> {
-    let mut accounts = Vec::new();
-    walk_meta(view, META_SERVICE_ACCOUNT, &[], |(_, value)| {
-        let account: ServiceAccount = decode(Table::Meta, &value)?;
-        accounts.extend(account.deactivated_at.is_none().then_some(account));
-        Ok(true)
-    })?;
-    Ok(accounts)
+    ACCOUNTS.span().filter(view, |account| account.deactivated_at.is_none())
 }

@@ -1,30 +1,29 @@
 //! Reads services: tokens, ACME accounts, validations, issuers and certificates.
 
-use std::ops::Bound;
-
 use certus_pki::{CertId, KeyType, San, Serial, SerialPart, Sha256, TokenId, UnixTime};
 
-use super::page::{Cursor, Page, page_of_meta};
+use super::page::{Cursor, Page, page_of};
 use crate::command::ServiceRequest;
-use crate::limits::{CHUNK, PAGE_MAX, ROWS_AT_ONCE, ROWS_READ_MAX};
 use crate::record::{
     AccountId, AuthorizationId, AuthorizationOutcome, NameProof, OrderId, ServiceAccount, ServiceCert,
     ServiceHolder, ServiceIssuer, ServiceToken, TokenName, TokenOptions,
 };
-use crate::store::{StoreError, Table, View};
-use crate::tables::{
-    META_SERVICE_ACCOUNT, META_SERVICE_CERT, META_SERVICE_EXPIRY, META_SERVICE_ISSUER, META_SERVICE_TOKEN,
-    decode, get, get_required, key, walk, walk_meta,
+use crate::store::{StoreError, View};
+use crate::tables::apps::{
+    ACCOUNTS, ACCOUNTS_BY_KEY, AUTHORIZATIONS, ORDERS, PROOFS, PROVEN_BY, REVOKED_SERVICE_KEYS, SERIES,
+    SERVICE_CERTS, SERVICE_CERTS_BY_EXPIRY, SERVICE_NAMES, SUCCESSORS,
 };
+use crate::tables::issuers::SERVICE_ISSUERS;
+use crate::tables::tokens::{SERVICE_TOKENS, TOKEN_OPTIONS};
 
 /// Returns the token for services with this id.
 pub fn service_token(view: &dyn View, token: &TokenId) -> Result<Option<ServiceToken>, StoreError> {
-    get(view, Table::Meta, &key::service_token(token))
+    SERVICE_TOKENS.at(token).get(view)
 }
 
 /// Returns the options of a token for services. Other tokens have none.
 pub fn token_options(view: &dyn View, token: &TokenId) -> Result<TokenOptions, StoreError> {
-    Ok(get(view, Table::Meta, &key::token_options(token))?.unwrap_or_default())
+    Ok(TOKEN_OPTIONS.at(token).get(view)?.unwrap_or_default())
 }
 
 /// Returns the names and the IP ranges that the accounts of `token` may have.
@@ -38,17 +37,17 @@ pub fn service_tokens(
     after: Option<&Cursor>,
     limit: usize,
 ) -> Result<Page<ServiceToken>, StoreError> {
-    page_of_meta(view, META_SERVICE_TOKEN, after, limit)
+    page_of(view, SERVICE_TOKENS, after, limit)
 }
 
 /// Returns the ACME account with this id, even if it has ended.
 pub fn service_account(view: &dyn View, id: &AccountId) -> Result<Option<ServiceAccount>, StoreError> {
-    get(view, Table::Meta, &key::service_account(id))
+    ACCOUNTS.at(id).get(view)
 }
 
 /// Returns the ACME account with this key, even if it has ended.
 pub fn service_account_by_key(view: &dyn View, key_hash: &Sha256) -> Result<Option<AccountId>, StoreError> {
-    get(view, Table::Meta, &key::service_account_key(key_hash))
+    ACCOUNTS_BY_KEY.at(key_hash).get(view)
 }
 
 /// Lists the ACME accounts by id.
@@ -57,12 +56,12 @@ pub fn service_accounts(
     after: Option<&Cursor>,
     limit: usize,
 ) -> Result<Page<ServiceAccount>, StoreError> {
-    page_of_meta(view, META_SERVICE_ACCOUNT, after, limit)
+    page_of(view, ACCOUNTS, after, limit)
 }
 
 /// Returns the validations of a name by an account.
 pub fn name_proof(view: &dyn View, account: &AccountId, name: &San) -> Result<Option<NameProof>, StoreError> {
-    get(view, Table::Meta, &key::service_proof(account, name))
+    PROOFS.at((account, name)).get(view)
 }
 
 /// Returns the outcome of an authorization. It is deleted once both the order and the validation have
@@ -71,7 +70,7 @@ pub fn authorization(
     view: &dyn View,
     id: &AuthorizationId,
 ) -> Result<Option<AuthorizationOutcome>, StoreError> {
-    get(view, Table::Meta, &key::authorization(id))
+    AUTHORIZATIONS.at(id).get(view)
 }
 
 /// Returns the authorization in which an account last validated a name.
@@ -80,12 +79,12 @@ pub fn proven_by(
     account: &AccountId,
     name: &San,
 ) -> Result<Option<AuthorizationId>, StoreError> {
-    get(view, Table::Meta, &key::proven_by(account, name))
+    PROVEN_BY.at((account, name)).get(view)
 }
 
 /// Returns the certificate whose order named the certificate `id` in `replaces` (RFC 9773 §5).
 pub fn service_successor(view: &dyn View, id: &CertId) -> Result<Option<ServiceCert>, StoreError> {
-    match get::<CertId>(view, Table::Meta, &key::service_successor(id))? {
+    match SUCCESSORS.at(id).get(view)? {
         Some(successor) => service_cert(view, &successor),
         None => Ok(None),
     }
@@ -93,15 +92,7 @@ pub fn service_successor(view: &dyn View, id: &CertId) -> Result<Option<ServiceC
 
 /// Returns the issuers of all managers for services, also former ones, by key.
 pub fn service_issuers(view: &dyn View) -> Result<Vec<ServiceIssuer>, StoreError> {
-    let mut issuers = Vec::new();
-    let to = key::after_prefix(META_SERVICE_ISSUER);
-    let from = Bound::Included(META_SERVICE_ISSUER);
-    let to = Bound::Excluded(&to[..]);
-    walk(view, Table::Meta, from, to, CHUNK, |(_, value)| {
-        issuers.push(decode(Table::Meta, &value)?);
-        Ok(true)
-    })?;
-    Ok(issuers)
+    SERVICE_ISSUERS.span().all(view)
 }
 
 /// Returns the issuer for services with this key identifier: the first 20 bytes of its key's hash (RFC 7093
@@ -110,14 +101,12 @@ pub fn service_issuer(view: &dyn View, key_id: &[u8]) -> Result<Option<ServiceIs
     if key_id.len() != 20 {
         return Ok(None);
     }
-    let from = [META_SERVICE_ISSUER, key_id].concat();
-    let row = view.scan(Table::Meta, Bound::Included(&from), Bound::Unbounded, 1)?.pop();
-    row.filter(|(key, _)| key.starts_with(&from)).map(|(_, value)| decode(Table::Meta, &value)).transpose()
+    SERVICE_ISSUERS.under(key_id).first(view)
 }
 
 /// Returns the certificate of a service with this issuer and serial.
 pub fn service_cert(view: &dyn View, id: &CertId) -> Result<Option<ServiceCert>, StoreError> {
-    get(view, Table::Meta, &key::service_cert(id))
+    SERVICE_CERTS.at(id).get(view)
 }
 
 /// Returns the certificate that was issued for an order.
@@ -126,8 +115,8 @@ pub fn service_cert_of_order(
     account: &AccountId,
     order: &OrderId,
 ) -> Result<Option<ServiceCert>, StoreError> {
-    match get::<CertId>(view, Table::Meta, &key::service_order(account, order))? {
-        Some(id) => get_required(view, Table::Meta, &key::service_cert(&id)).map(Some),
+    match ORDERS.at((account, order)).get(view)? {
+        Some(id) => SERVICE_CERTS.at(&id).required(view).map(Some),
         None => Ok(None),
     }
 }
@@ -137,14 +126,14 @@ pub(crate) fn last_of_series(
     view: &dyn View,
     request: &ServiceRequest,
 ) -> Result<Option<ServiceCert>, StoreError> {
-    let row = series_key(&request.holder, &request.names, request.public_key.key_type());
-    get::<CertId>(view, Table::Meta, &row)?.map_or(Ok(None), |last| service_cert(view, &last))
+    let series = series_key(&request.holder, &request.names, request.public_key.key_type());
+    SERIES.at(series).get(view)?.map_or(Ok(None), |last| service_cert(view, &last))
 }
 
 /// Returns the row key of a series. An entry of a worker has one series, even if its names or its key type
 /// change.
-pub(crate) fn series_key(holder: &ServiceHolder, names: &[San], key_type: KeyType) -> Vec<u8> {
-    let of = |text: String| key::service_series(&Sha256::of(text.as_bytes()));
+pub(crate) fn series_key(holder: &ServiceHolder, names: &[San], key_type: KeyType) -> Sha256 {
+    let of = |text: String| Sha256::of(text.as_bytes());
     let holder = match holder {
         ServiceHolder::Account { account, .. } => format!("account {account}"),
         ServiceHolder::Manager(manager) => format!("manager {}", manager.id),
@@ -157,11 +146,11 @@ pub(crate) fn series_key(holder: &ServiceHolder, names: &[San], key_type: KeyTyp
 }
 
 /// Returns the row key of the series that all accounts of `token` share.
-pub(crate) fn token_series_key(token: &TokenId, request: &ServiceRequest) -> Vec<u8> {
+pub(crate) fn token_series_key(token: &TokenId, request: &ServiceRequest) -> Sha256 {
     named_series_key(&format!("token {token}"), &request.names, request.public_key.key_type())
 }
 
-fn named_series_key(holder: &str, names: &[San], key_type: KeyType) -> Vec<u8> {
+fn named_series_key(holder: &str, names: &[San], key_type: KeyType) -> Sha256 {
     let mut names: Vec<String> = names.iter().map(ToString::to_string).collect();
     names.sort_unstable();
     let key_type = match key_type {
@@ -169,20 +158,20 @@ fn named_series_key(holder: &str, names: &[San], key_type: KeyType) -> Vec<u8> {
         KeyType::P256 | KeyType::P384 => "ecdsa",
         KeyType::Ed25519 => "ed25519",
     };
-    key::service_series(&Sha256::of(format!("{holder} {key_type} {}", names.join(" ")).as_bytes()))
+    Sha256::of(format!("{holder} {key_type} {}", names.join(" ")).as_bytes())
 }
 
 /// Returns true if a certificate for this key was revoked for `keyCompromise`.
 pub fn is_revoked_service_key(view: &dyn View, key_hash: &Sha256) -> Result<bool, StoreError> {
-    Ok(view.get(Table::Meta, &key::service_revoked_key(key_hash))?.is_some())
+    Ok(REVOKED_SERVICE_KEYS.at(key_hash).exists(view)?)
 }
 
 /// Returns the newest certificate with this name, or those whose serial is or matches `name`, at most
 /// `limit`.
 pub fn find_service_certs(view: &dyn View, name: &str, limit: usize) -> Result<Vec<ServiceCert>, StoreError> {
     for name in name.parse::<San>().iter().map(San::to_string).chain([name.to_owned()]) {
-        if let Some(id) = get::<CertId>(view, Table::Meta, &key::service_name(&name))? {
-            return get_required(view, Table::Meta, &key::service_cert(&id)).map(|cert| vec![cert]);
+        if let Some(id) = SERVICE_NAMES.at(&name).get(view)? {
+            return SERVICE_CERTS.at(&id).required(view).map(|cert| vec![cert]);
         }
     }
     let whole = name.parse::<Serial>().ok();
@@ -198,15 +187,15 @@ pub fn find_service_certs(view: &dyn View, name: &str, limit: usize) -> Result<V
         }
     }
     if let Some(part) = part.filter(|_| found.is_empty()) {
-        let to = key::after_prefix(META_SERVICE_CERT);
-        let from = Bound::Included(META_SERVICE_CERT);
-        let to = Bound::Excluded(&to[..]);
-        walk(view, Table::Meta, from, to, CHUNK, |(row, value)| {
-            if part.is_of(&key::cert_at_end(Table::Meta, &row)?.serial) {
-                found.push(decode(Table::Meta, &value)?);
+        for row in SERVICE_CERTS.span().keys(view) {
+            let row = row?;
+            if part.is_of(&row.cert()?.serial) {
+                found.push(row.required(view)?);
             }
-            Ok(found.len() < limit)
-        })?;
+            if found.len() >= limit {
+                break;
+            }
+        }
     }
     found.truncate(limit);
     Ok(found)
@@ -222,7 +211,7 @@ pub fn service_certs_called(
     let san = name.parse::<San>().ok();
     let mut is_known = false;
     for name in san.iter().map(San::to_string).chain([name.to_owned()]) {
-        is_known |= view.get(Table::Meta, &key::service_name(&name))?.is_some();
+        is_known |= SERVICE_NAMES.at(&name).exists(view)?;
     }
     let mut all = if is_known { super::live_service_certs(view, now)? } else { Vec::new() };
     all.retain(|cert| {
@@ -288,46 +277,13 @@ pub fn service_certs(
     after: Option<&Cursor>,
     limit: usize,
 ) -> Result<Page<ServiceCert>, StoreError> {
-    let limit = limit.clamp(1, PAGE_MAX);
-    let edge = |at: UnixTime| [META_SERVICE_EXPIRY, &key::time(at)].concat();
-    let from = filter.live_at.map_or_else(|| META_SERVICE_EXPIRY.to_vec(), edge);
-    let to = filter.expiring_before.map_or_else(|| key::after_prefix(META_SERVICE_EXPIRY), edge);
-    let mut last = after.map(|cursor| cursor.as_bytes().to_vec()).filter(|last| *last >= from);
-    let mut items = Vec::new();
-    let mut read = 0;
-    while items.len() < limit && read < ROWS_READ_MAX {
-        let start = last.as_deref().map_or(Bound::Included(&from[..]), Bound::Excluded);
-        // An invalid cursor beyond the end returns no rows.
-        if last.as_ref().is_some_and(|last| *last >= to) {
-            return Ok(Page { items, next: None });
-        }
-        let rows = view.scan(Table::Meta, start, Bound::Excluded(&to), ROWS_AT_ONCE)?;
-        let is_end = rows.len() < ROWS_AT_ONCE;
-        for (row, _) in rows {
-            if items.len() == limit {
-                return Ok(Page { items, next: last.map(Cursor::from_bytes) });
-            }
-            let id = key::cert_at_end(Table::Meta, &row)?;
-            let cert: ServiceCert = get_required(view, Table::Meta, &key::service_cert(&id))?;
-            items.extend(filter.matches(&cert).then_some(cert));
-            last = Some(row);
-            read += 1;
-        }
-        if is_end {
-            return Ok(Page { items, next: None });
-        }
-    }
-    Ok(Page { items, next: last.map(Cursor::from_bytes) })
+    let span = SERVICE_CERTS_BY_EXPIRY.span().between(filter.live_at, filter.expiring_before);
+    super::page::page(view, &[span], after, limit, |row, _| {
+        Ok(Some(SERVICE_CERTS.at(row.cert()?).required(view)?).filter(|cert| filter.matches(cert)))
+    })
 }
 
 /// Returns true if the cluster has ever made a token for services, or a certificate for one.
 pub fn serves_services(view: &dyn View) -> Result<bool, StoreError> {
-    let mut is_found = false;
-    for prefix in [META_SERVICE_TOKEN, META_SERVICE_CERT] {
-        walk_meta(view, prefix, &[], |_| {
-            is_found = true;
-            Ok(false)
-        })?;
-    }
-    Ok(is_found)
+    Ok(!SERVICE_TOKENS.span().is_empty(view)? || !SERVICE_CERTS.span().is_empty(view)?)
 }

@@ -1,16 +1,16 @@
 //! Reads the form of the nodes' subjects, and the certificates that still have the former one.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use certus_pki::{Feature, NodeSubject, Sha256, SpiffeId, Subject, UnixTime};
 
 use super::{IssuerState, IssuerView, all_issuers, cluster, is_forgotten, latest_cert, managers};
-use crate::limits::{CHUNK, PLAN_TOLERANCE};
+use crate::limits::PLAN_TOLERANCE;
 use crate::read::replay;
-use crate::record::{CertRecord, Since};
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_BARE_IDS, META_ROLE_IN_SUBJECT, get, get_required, key, walk};
+use crate::record::CertRecord;
+use crate::store::{StoreError, View};
+use crate::tables::nodes::{CERTS, CERTS_BY_EXPIRY};
+use crate::tables::settings::{BARE_IDS, ROLE_IN_SUBJECT};
 
 /// Returns the cluster's setting for the subjects of nodes. [`subject_of`] applies it to one node.
 pub fn node_subject(view: &dyn View) -> Result<NodeSubject, StoreError> {
@@ -19,7 +19,7 @@ pub fn node_subject(view: &dyn View) -> Result<NodeSubject, StoreError> {
 
 /// Returns true if the cluster has its bare ids from an earlier version, and no admin has chosen a form since.
 pub fn has_mixed_subjects(view: &dyn View) -> Result<bool, StoreError> {
-    Ok(node_subject(view)? == NodeSubject::Id && view.get(Table::Meta, META_BARE_IDS)?.is_none())
+    Ok(node_subject(view)? == NodeSubject::Id && !BARE_IDS.exists(view)?)
 }
 
 /// Returns the form of the subject in the next certificate of `node`.
@@ -58,16 +58,18 @@ pub fn bare_id_certs(view: &dyn View, now: UnixTime) -> Result<Vec<(SpiffeId, Un
     let frozen = frozen_lists(view, &issuers)?;
     let is_distrusted =
         |key| issuers.iter().any(|one| one.key_hash == key && one.state == IssuerState::Distrusted);
-    walk(view, Table::ByExpiry, Bound::Included(&key::time(now)), Bound::Unbounded, CHUNK, |(row, _)| {
-        let id = key::cert_at_end(Table::ByExpiry, &row)?;
-        let cert: CertRecord = get_required(view, Table::Certs, &key::cert(&id))?;
+    for row in CERTS_BY_EXPIRY.span().since(now).keys(view) {
+        let id = row?.cert()?;
+        let cert = CERTS.at(id).required(view)?;
         let is_listed =
             cert.revoked.is_some_and(|(at, _)| frozen.get(&id.issuer).is_none_or(|since| at < *since));
         if !is_listed && !is_distrusted(id.issuer) && has_bare_id(&cert) {
             found.push((cert.node, cert.not_after));
         }
-        Ok(cert.not_after <= last_expiry)
-    })?;
+        if cert.not_after > last_expiry {
+            break;
+        }
+    }
     Ok(found)
 }
 
@@ -88,7 +90,7 @@ fn frozen_lists(view: &dyn View, issuers: &[IssuerView]) -> Result<BTreeMap<Sha2
 /// Returns the last time at which a certificate with a bare id is recorded: a manager may have signed one just before it
 /// applied the change.
 fn bare_ids_end(view: &dyn View) -> Result<Option<UnixTime>, StoreError> {
-    Ok(get::<Since>(view, Table::Meta, META_ROLE_IN_SUBJECT)?.map(|since| since.at.plus(PLAN_TOLERANCE)))
+    Ok(ROLE_IN_SUBJECT.get(view)?.map(|since| since.at.plus(PLAN_TOLERANCE)))
 }
 
 /// Searches for the encoded subject, so that a status does not parse every certificate.

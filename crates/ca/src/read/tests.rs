@@ -1,5 +1,7 @@
 //! Lists have no gaps or repeats between pages, and read a limited number of rows.
 
+use std::ops::Bound;
+
 use certus_pki::{Lifetime, SerialPart, UnixTime};
 
 use super::*;
@@ -184,7 +186,7 @@ fn i6_a_page_reads_a_bounded_number_of_rows() {
         let mut record = record.clone();
         record.identity.id = id(&format!("a{number}"));
         record.state = crate::NodeState::Revoked { at: world.now, reason: certus_pki::Reason::Unspecified };
-        world.store.put(Table::Nodes, &key::node(&record.identity), &record.encode()).unwrap();
+        world.store.put(Table::Nodes, &NODES.at(&record.identity).key, &record.encode()).unwrap();
     }
     let filter = NodeFilter { active: true, role: Some(certus_pki::Role::Worker), ..NodeFilter::default() };
     let page = nodes(&world.store, &filter, None, 10).unwrap();
@@ -215,7 +217,7 @@ fn i6_a_node_gets_a_bounded_number_of_certificates() {
     let held = world.worker(1, "web-1");
     let mut record = node(&world.store, &held.identity).unwrap().unwrap();
     record.window_count = CERTS_PER_NODE_MAX;
-    world.store.put(Table::Nodes, &key::node(&held.identity), &record.encode()).unwrap();
+    world.store.put(Table::Nodes, &NODES.at(&held.identity).key, &record.encode()).unwrap();
     let refusal = world.renew(&held.identity, held.cert, &key()).unwrap_err();
     assert!(matches!(refusal, Refusal::OutOfBounds { .. }), "{refusal:?}");
     world.wait(Lifetime::from_days(90));
@@ -226,9 +228,8 @@ fn i6_a_node_gets_a_bounded_number_of_certificates() {
 #[test]
 fn keys_sort_like_their_values() {
     let times = [i64::MIN, -1, 0, 1, i64::MAX].map(UnixTime::from_secs);
-    assert!(times.windows(2).all(|pair| key::time(pair[0]) < key::time(pair[1])));
-    assert_eq!(
-        key::due_parts(&crate::tests::cluster(), &key::due(times[1], &worker("web-1"))).unwrap(),
-        (times[1], worker("web-1"))
-    );
+    let row = |at| crate::tables::nodes::DUE.at((at, worker("web-1")));
+    assert!(times.windows(2).all(|pair| row(pair[0]).key < row(pair[1]).key));
+    let decoded = crate::tables::deadline_and_node(&crate::tests::cluster(), row(times[1]).suffix());
+    assert_eq!(decoded.unwrap(), (times[1], worker("web-1")));
 }

@@ -6,6 +6,7 @@ use certus_pki::jwt::{JwtKey, JwtKeys};
 use certus_pki::{Feature, Grant, Lifetime, NodeId, Role, Sha256, SpiffeId, UnixTime, defaults};
 
 use super::ClusterState;
+use crate::format::Persist;
 
 /// A rule that admits the tokens of one issuer by their claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -236,7 +237,8 @@ fn has_keys(own: &str, other: &str) -> bool {
 }
 
 /// A rule on record.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x59, events(set_at, suspended_at))]
 pub struct RuleRecord {
     /// The rule.
     pub rule: AdmissionRule,
@@ -251,14 +253,16 @@ pub struct RuleRecord {
 }
 
 /// An id that has passed from a subject to another party.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x6d)]
 pub(crate) struct LostId {
     pub(crate) node: SpiffeId,
     pub(crate) subject: TokenSubject,
 }
 
 /// The subject of a token. Its issuer and `sub` together never mean another one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x6c)]
 pub struct TokenSubject {
     /// The rule's issuer.
     pub issuer: String,
@@ -267,7 +271,8 @@ pub struct TokenSubject {
 }
 
 /// The origin of a node that a rule has admitted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x5a)]
 pub struct Admission {
     /// The rule that gave it its newest certificate; `None` for a service account in a manager's options.
     pub rule: Option<NodeId>,
@@ -285,7 +290,8 @@ impl Admission {
 }
 
 /// The key that has used a token to join.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x5b)]
 pub(crate) struct UsedToken {
     pub(crate) cert: certus_pki::CertId,
 }

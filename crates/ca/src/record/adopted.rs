@@ -1,9 +1,11 @@
 //! The records of a CA that the cluster has adopted.
 
+use crate::format::Persist;
 use certus_pki::{CertId, Reason, UnixTime};
 
 /// A CA outside the cluster whose certificates nodes accept by their names.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x21, fixed(adopted_at))]
 pub struct AdoptedCa {
     /// The adopted CA's root certificate.
     pub root_der: Vec<u8>,
@@ -12,7 +14,8 @@ pub struct AdoptedCa {
 }
 
 /// A certificate that an adopted CA issued before its adoption.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x22, events(revoked), fixed(issued_at, not_after))]
 pub struct AdoptedCert {
     /// The certificate's issuer and serial.
     pub cert: CertId,
@@ -38,7 +41,8 @@ impl AdoptedCert {
 }
 
 /// The adopted root, or a CA below it, whose CRL the cluster publishes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x25)]
 pub struct AdoptedIssuer {
     /// The CA's certificate.
     pub der: Vec<u8>,

@@ -5,9 +5,11 @@
 use certus_pki::{San, UnixTime};
 
 use super::{AccountId, OrderId};
+use crate::format::Persist;
 
 /// An authorization: one name of an order.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x46, fixed(expires_at))]
 pub struct AuthorizationId {
     /// The account.
     pub account: AccountId,
@@ -20,7 +22,9 @@ pub struct AuthorizationId {
 }
 
 /// The outcome that ended the pending state of an authorization.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x47)]
+#[repr(u8)]
 pub enum AuthorizationOutcome {
     /// A challenge succeeded.
     Proven {
@@ -28,7 +32,7 @@ pub enum AuthorizationOutcome {
         challenge: String,
         /// The time at which the validation expires.
         until: UnixTime,
-    },
+    } = 1,
     /// A challenge failed.
     Failed {
         /// The challenge's type.
@@ -37,7 +41,7 @@ pub enum AuthorizationOutcome {
         problem: String,
         /// The reason, for the owner of the account.
         why: String,
-    },
+    } = 2,
     /// The client deactivated the authorization.
-    Deactivated,
+    Deactivated = 3,
 }

@@ -2,10 +2,12 @@
 
 use std::fmt;
 
+use crate::format::Persist;
 use certus_pki::{NodeId, Sha256, SpiffeId, UnixTime};
 
 /// A task that is not done yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x6b, events(since))]
 pub(crate) struct OpenTask {
     pub(crate) task: Task,
     pub(crate) cause: Cause,
@@ -13,26 +15,27 @@ pub(crate) struct OpenTask {
 }
 
 /// The event that has left a task.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum Cause {
     /// A manager was reported as compromised.
-    Manager(NodeId),
+    Manager(NodeId) = 1,
     /// An operator was reported as compromised.
-    Operator(NodeId),
+    Operator(NodeId) = 2,
     /// A compromised root was replaced.
-    Root,
+    Root = 3,
     /// A planned rotation to this root.
-    Rotation(Sha256),
+    Rotation(Sha256) = 4,
     /// A backup was restored.
-    Restore,
+    Restore = 5,
     /// One manager has continued the cluster.
-    Recovery,
+    Recovery = 6,
     /// The cluster's time was set back.
-    Clock,
+    Clock = 7,
     /// A company's signature was installed or removed.
-    Signature,
+    Signature = 8,
     /// An admin has revoked an issuer.
-    Issuer,
+    Issuer = 9,
 }
 
 impl Cause {
@@ -59,50 +62,51 @@ impl fmt::Display for Cause {
 }
 
 /// Work for an operator.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub(crate) enum Task {
     /// Keep the lost managers from starting again.
-    StopLost(Vec<NodeId>),
+    StopLost(Vec<NodeId>) = 1,
     /// Look for managers that an intruder has added.
-    CheckManagers,
+    CheckManagers = 2,
     /// Replace the root, whose key an intruder could decrypt.
-    ReplaceRoot,
+    ReplaceRoot = 3,
     /// Decide whether an intruder came before the root's key went offline.
-    JudgeRoot,
+    JudgeRoot = 4,
     /// Let the offline root list the distrusted issuers.
-    SignList,
+    SignList = 5,
     /// Look for what an intruder has made.
-    Review,
+    Review = 6,
     /// Repeat the changes that a restore or a recovery has lost.
-    RepeatLost,
+    RepeatLost = 7,
     /// Repeat the changes that were made with a wrong time.
-    RepeatMistimed,
+    RepeatMistimed = 8,
     /// Give other programs the current roots.
-    RootFiles,
+    RootFiles = 9,
     /// Replace the URLs that pin a root which has ended.
-    Urls,
+    Urls = 10,
     /// Restart the pods whose certificates are refused.
-    Pods,
+    Pods = 11,
     /// Replace a manager that had this id and address.
-    Rejoin { id: NodeId, address: String },
+    Rejoin { id: NodeId, address: String } = 12,
     /// Admit the real ones among the revoked operators again.
-    Operators(Vec<NodeId>),
+    Operators(Vec<NodeId>) = 13,
     /// Create the closed tokens again.
-    Tokens,
+    Tokens = 14,
     /// Replace the webhook's secrets.
-    Webhook,
+    Webhook = 15,
     /// Take the root's key offline again.
-    TakeOffline,
+    TakeOffline = 16,
     /// Make a backup.
-    Backup,
+    Backup = 17,
     /// Destroy the backups that have stolen keys, or the key of an undone root.
-    OldBackups,
+    OldBackups = 18,
     /// Have the company revoke the signatures that no chain needs.
-    RevokeSignatures,
+    RevokeSignatures = 19,
     /// Let the workers join again that have only a stolen manager's certificate from the lost time.
-    LostWorkers,
+    LostWorkers = 20,
     /// Decide on a node that was blocked in the lost time, and has joined since.
-    Unblocked(SpiffeId),
+    Unblocked(SpiffeId) = 21,
 }
 
 impl Task {

@@ -1,9 +1,10 @@
 //! A company's signatures of the cluster's roots.
 
+use crate::format::Persist;
 use certus_pki::{CertId, Certificate, Sha256, UnixTime};
 
 /// A company's certificate for one of the cluster's roots. Nodes present it, and never trust it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct RootSignature {
     /// The key of the cluster's root.
     pub root: Sha256,
@@ -71,7 +72,8 @@ impl std::fmt::Display for RootSignature {
 }
 
 /// The signatures on record, newest first. Each stays valid until the company revokes it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Persist)]
+#[record(kind = 0x5c)]
 pub(crate) struct RootSignatures {
     /// One for each root.
     pub(crate) installed: Vec<RootSignature>,

@@ -11,10 +11,12 @@ use super::{
     AccountId, Admission, Block, BlockTarget, IpRange, IssuerCert, NameSource, RootSignature, Terms,
     TokenRecord, TokenSubject,
 };
+use crate::format::{Persist, Times};
 
 /// The most that one subject may do after a command. A restored cluster lowers its own record to this, and never raises
 /// it. So a later entry that gives a right back only cancels the earlier one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum Withdrawal {
     /// A block was set or ended.
     Block {
@@ -22,13 +24,13 @@ pub enum Withdrawal {
         target: BlockTarget,
         /// `None` if it has ended.
         block: Option<Block>,
-    },
+    } = 1,
     /// The keys that a node had until then renew no more. Its revocations end with its certificates, but an expired
     /// certificate can renew.
     Keys {
         /// The node.
         node: SpiffeId,
-    },
+    } = 2,
     /// The subject of a rule has lost an id to another party, or has got it back.
     Id {
         /// The id.
@@ -37,26 +39,26 @@ pub enum Withdrawal {
         subject: TokenSubject,
         /// False if it has got the id back.
         is_lost: bool,
-    },
+    } = 15,
     /// One client gets user names, so logins by another, or with fewer scopes, cannot prove that they have none.
     UserNames {
         /// The client and the claims.
         source: NameSource,
-    },
+    } = 16,
     /// An operator's grant was changed.
     Grant {
         /// The operator.
         node: SpiffeId,
         /// The new grant.
         grant: Grant,
-    },
+    } = 3,
     /// An admission rule was removed, changed or suspended.
     AdmissionRule {
         /// The rule.
         name: NodeId,
         /// `None` if it was removed.
         left: Option<Remainder>,
-    },
+    } = 4,
     /// A rule for a workload was removed or suspended.
     WorkloadRule {
         /// The workload.
@@ -65,14 +67,14 @@ pub enum Withdrawal {
         nodes: String,
         /// `None` if it was removed.
         left: Option<Remainder>,
-    },
+    } = 5,
     /// An ACME account was ended or suspended, or has replaced its key.
     Account {
         /// The account.
         account: AccountId,
         /// `None` if it has ended.
         left: Option<Remainder>,
-    },
+    } = 6,
     /// A token of either kind was revoked, or gives less.
     Token {
         /// The token.
@@ -81,7 +83,7 @@ pub enum Withdrawal {
         is_revoked: bool,
         /// What it gives to its holders.
         gives: Allowance,
-    },
+    } = 7,
     /// The holders of a join token were revoked by managers that may not have known all of them.
     Holders {
         /// The token, without its names. An older backup lacks it.
@@ -90,7 +92,7 @@ pub enum Withdrawal {
         reason: Reason,
         /// The author, whom the command has spared.
         by: SpiffeId,
-    },
+    } = 20,
     /// The settings that limit every holder were changed.
     Settings {
         /// The lifetime of certificates.
@@ -101,50 +103,50 @@ pub enum Withdrawal {
         recover_within: Lifetime,
         /// True if the subjects of nodes have their role.
         has_role: bool,
-    },
+    } = 8,
     /// An adopted CA was distrusted.
     AdoptedCa {
         /// The hash of the root that is adopted now, if one is.
         root: Option<Sha256>,
-    },
+    } = 9,
     /// The root was replaced. Nothing can repeat that, so an admin is told.
     Root {
         /// The key of the root that signs.
         signing: Sha256,
-    },
+    } = 10,
     /// The trust in a root has ended.
     RootEnded {
         /// The root's key.
         root: Sha256,
         /// True if it was replaced as compromised.
         is_stolen: bool,
-    },
+    } = 11,
     /// A company's signature was installed, with its name constraints, or was renewed or removed. No node trusts it.
     Signature {
         /// The signature.
         signature: RootSignature,
         /// False if it was renewed or removed.
         is_installed: bool,
-    },
+    } = 17,
     /// All signatures were removed, also those that a restore had lost.
     SignaturesRemoved {
         /// The epoch of the removal.
         epoch: Epoch,
-    },
+    } = 19,
     /// The company has revoked a signature.
     SignatureRevoked {
         /// The fingerprint of its certificate.
         id: Sha256,
         /// False if the admin who said so was compromised.
         is_revoked: bool,
-    },
+    } = 18,
     /// An issuer was distrusted.
     Issuer {
         /// The issuer.
         issuer: IssuerRef,
         /// True if the root's key was online. A backup may say otherwise.
         had_root_key: bool,
-    },
+    } = 12,
     /// A root has signed an issuer. That withdraws nothing, but the root's CRL can list only the serials that it knows.
     Signed {
         /// The issuer's key.
@@ -153,21 +155,21 @@ pub enum Withdrawal {
         owner: Sha256,
         /// Its certificates.
         certs: Vec<IssuerCert>,
-    },
+    } = 21,
     /// Certificates of any kind were revoked. The newest revocations fill a ring buffer, so that they displace no other entry.
     Revocations {
         /// The entry's place in that buffer. A node's earlier certificate also has a slot of its own, beyond it.
         slot: u64,
         /// The revocations.
         revocations: Vec<Revocation>,
-    },
+    } = 13,
     /// A worker has reported withdrawals that were in no journal. They change no record until an admin confirms them.
     Report {
         /// The entry's place among the reports of its generation.
         slot: u64,
         /// The report.
         report: Report,
-    },
+    } = 14,
 }
 
 impl Withdrawal {
@@ -305,7 +307,7 @@ impl fmt::Display for Withdrawal {
 }
 
 /// The revocations and distrusted issuers that a worker enforces, and that the record lacks after a restore. It can lie.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Report {
     /// The worker.
     pub node: SpiffeId,
@@ -337,7 +339,7 @@ impl Report {
 }
 
 /// A rule or an account that still exists.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Remainder {
     /// The hash of an admission rule, or of an account's key.
     pub content: Option<Sha256>,
@@ -346,7 +348,7 @@ pub struct Remainder {
 }
 
 /// What a token gives to the holders that it has admitted.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Persist)]
 pub struct Allowance {
     /// Its terms.
     pub terms: Terms,
@@ -357,7 +359,8 @@ pub struct Allowance {
 }
 
 /// An entry of the journal, as nodes keep it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x65, fixed(at))]
 pub struct JournalEntry {
     /// The epoch of the command.
     pub epoch: Epoch,
@@ -368,7 +371,8 @@ pub struct JournalEntry {
 }
 
 /// An entry on record.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x66)]
 pub struct JournalRow {
     /// The entry.
     pub entry: JournalEntry,
@@ -379,7 +383,8 @@ pub struct JournalRow {
 }
 
 /// The size of the journal, and where it begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x67)]
 pub(crate) struct JournalHead {
     pub(crate) bytes: u64,
     /// The journal has every withdrawal after this epoch.
@@ -389,7 +394,8 @@ pub(crate) struct JournalHead {
 }
 
 /// The managers' statement on a certificate, which the worker that got it keeps.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x68, fixed(issued_at, not_after))]
 pub struct Receipt {
     /// The worker.
     pub node: SpiffeId,
@@ -406,7 +412,8 @@ pub struct Receipt {
 }
 
 /// The right by which a worker has got a certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum CertOrigin {
     /// Its own, and a join token has admitted it.
     Token {
@@ -414,13 +421,13 @@ pub enum CertOrigin {
         admitted_at: UnixTime,
         /// The token and its terms; `None` if an approval after a restore has admitted it.
         token: Option<(TokenRecord, Terms)>,
-    },
+    } = 1,
     /// Its own, and a rule has admitted it.
-    Rule(Admission),
+    Rule(Admission) = 2,
     /// That of a program with these names.
-    Program(Vec<San>),
+    Program(Vec<San>) = 3,
     /// That of this workload.
-    Workload(NodeId),
+    Workload(NodeId) = 4,
 }
 
 impl CertOrigin {
@@ -431,13 +438,15 @@ impl CertOrigin {
 }
 
 /// The last epoch of a restore's data that is known to be committed. Without this row, all of them are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x71)]
 pub(crate) struct LastCommitted {
     pub(crate) epoch: Epoch,
 }
 
 /// The revocation of a join token's holders after a restore.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x73, fixed(at))]
 pub(crate) struct RevokedHolders {
     pub(crate) reason: Reason,
     pub(crate) by: SpiffeId,
@@ -446,7 +455,8 @@ pub(crate) struct RevokedHolders {
 }
 
 /// A restore or a recovery.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x69, events(at, data_at, hold, salted))]
 pub struct Restore {
     /// The last epoch that its data had.
     pub from: Epoch,
@@ -479,7 +489,7 @@ pub struct Restore {
 ///
 /// All only read until the approval. An admin then has the grant `operate` until another one confirms her: an admin can take over
 /// the managers, and no later entry undoes that.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Hold {
     /// The time of the restore. It holds the operators and the admission rules from before.
     pub since: UnixTime,
@@ -493,8 +503,15 @@ pub struct Hold {
     pub confirmed_rules: Vec<(NodeId, UnixTime)>,
 }
 
+impl Times for Hold {
+    fn set_back(&mut self, to: UnixTime) {
+        self.since.set_back(to);
+        self.confirmed_rules.iter_mut().for_each(|(_, at)| at.set_back(to));
+    }
+}
+
 /// A node that has returned its journal.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Witness {
     /// The node.
     pub node: SpiffeId,

@@ -9,9 +9,11 @@ use std::str::FromStr;
 use certus_pki::{CertId, NodeId, PublicKey, Reason, San, Sha256, SpiffeId, TokenId, UnixTime};
 
 use super::{AuthorizationOutcome, TokenOptions};
+use crate::format::{Malformed, Persist, Reader, Times, Writer};
 
 /// The id of an ACME account: the token that admitted it, and its number among the accounts of that token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Persist)]
+#[record(kind = 0x40)]
 pub struct AccountId {
     /// The token.
     pub token: TokenId,
@@ -46,8 +48,19 @@ impl FromStr for AccountId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OrderId(pub [u8; 16]);
 
+impl Persist for OrderId {
+    fn write(&self, out: &mut Writer) {
+        out.raw(&self.0);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(OrderId(from.array("an order's id")?))
+    }
+}
+
 /// A token that admits ACME accounts, and determines their names.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x41, events(created_at, revoked_at), fixed(expires_at))]
 pub struct ServiceToken {
     /// The token's public id, which is the EAB key id. The managers derive the EAB MAC key from the cluster
     /// key.
@@ -78,7 +91,8 @@ impl ServiceToken {
 }
 
 /// An ACME account.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x42, events(created_at, deactivated_at, day_from))]
 pub struct ServiceAccount {
     /// The account's id.
     pub id: AccountId,
@@ -97,7 +111,8 @@ pub struct ServiceAccount {
 }
 
 /// The validations of one name by one account.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x43, events(valid_until, failures))]
 pub struct NameProof {
     /// The account.
     pub account: AccountId,
@@ -110,7 +125,7 @@ pub struct NameProof {
 }
 
 /// A failed validation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct FailedProof {
     /// The order for which it was made.
     pub order: OrderId,
@@ -120,8 +135,15 @@ pub struct FailedProof {
     pub why: String,
 }
 
+impl Times for FailedProof {
+    fn set_back(&mut self, to: UnixTime) {
+        self.at.set_back(to);
+    }
+}
+
 /// A manager's issuer of certificates for services.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x44, events(added_at), fixed(not_after))]
 pub struct ServiceIssuer {
     /// The manager.
     pub manager: SpiffeId,
@@ -138,17 +160,17 @@ pub struct ServiceIssuer {
 }
 
 /// A certificate profile that a service can order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Persist)]
 pub enum ServiceProfile {
     /// For a server.
     #[default]
-    Server,
+    Server = 1,
     /// For server and client authentication.
-    Mutual,
+    Mutual = 2,
     /// For a server, with a short lifetime.
-    Short,
+    Short = 3,
     /// For a client. ACME accounts cannot order it.
-    Client,
+    Client = 4,
 }
 
 impl ServiceProfile {
@@ -209,6 +231,50 @@ pub enum ServiceHolder {
         /// The certificate's e-mail addresses.
         emails: Vec<String>,
     },
+}
+
+/// A holder without e-mail addresses keeps the tag that earlier versions read.
+impl Persist for ServiceHolder {
+    fn write(&self, out: &mut Writer) {
+        let (tag, fields): (u8, &[Field<'_>]) = match self {
+            ServiceHolder::Account { account, order } => (1, &[&field(account), &field(order)]),
+            ServiceHolder::Manager(manager) => (2, &[&field(manager)]),
+            ServiceHolder::Pod { pod, service_account } => (3, &[&field(pod), &field(service_account)]),
+            ServiceHolder::Program { node, entry } => (4, &[&field(node), &field(entry)]),
+            ServiceHolder::Workload { node, workload } => (5, &[&field(node), &field(workload)]),
+            ServiceHolder::Manual { operator, subject, emails } if emails.is_empty() => {
+                (6, &[&field(operator), &field(subject)])
+            }
+            ServiceHolder::Manual { operator, subject, emails } => {
+                (7, &[&field(operator), &field(subject), &field(emails)])
+            }
+        };
+        out.byte(tag);
+        fields.iter().for_each(|write| write(out));
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(match from.byte("holder")? {
+            1 => ServiceHolder::Account { account: Persist::read(from)?, order: Persist::read(from)? },
+            2 => ServiceHolder::Manager(Persist::read(from)?),
+            3 => ServiceHolder::Pod { pod: Persist::read(from)?, service_account: Persist::read(from)? },
+            4 => ServiceHolder::Program { node: Persist::read(from)?, entry: Persist::read(from)? },
+            5 => ServiceHolder::Workload { node: Persist::read(from)?, workload: Persist::read(from)? },
+            tag @ (6 | 7) => ServiceHolder::Manual {
+                operator: Persist::read(from)?,
+                subject: Persist::read(from)?,
+                emails: if tag == 7 { Persist::read(from)? } else { Vec::new() },
+            },
+            actual => return Err(Malformed::UnknownTag { what: "holder", actual }),
+        })
+    }
+}
+
+/// Writes one field.
+type Field<'a> = &'a dyn Fn(&mut Writer);
+
+fn field(value: &impl Persist) -> impl Fn(&mut Writer) {
+    |out| value.write(out)
 }
 
 impl ServiceHolder {
@@ -281,7 +347,8 @@ impl ServiceHolder {
 }
 
 /// A certificate of a service.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x45, events(issued_at, renewal_requested_at, revoked), fixed(not_after, renew_by))]
 pub struct ServiceCert {
     /// The certificate's issuer and serial.
     pub cert: CertId,
@@ -339,7 +406,8 @@ impl ServiceCert {
 }
 
 /// A change concerning services, or a refused attempt.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum ServiceEvent {
     /// A token was created.
     TokenCreated {
@@ -349,7 +417,7 @@ pub enum ServiceEvent {
         names: Vec<San>,
         /// True if the names need no validation.
         proven: bool,
-    },
+    } = 1,
     /// A token was created with options, or without an expiry.
     TokenCreatedWith {
         /// The token.
@@ -362,29 +430,29 @@ pub enum ServiceEvent {
         options: TokenOptions,
         /// True if the token does not expire.
         until_revoked: bool,
-    },
+    } = 13,
     /// A manager got an issuer for services, or a new certificate for it.
     IssuerAdded {
         /// SHA-256 of its certificate.
         fingerprint: Sha256,
-    },
+    } = 2,
     /// An account was created.
     AccountCreated {
         /// The token that admitted it.
         token: TokenId,
         /// The account's id; `None` if it was refused.
         account: Option<AccountId>,
-    },
+    } = 3,
     /// The key or the contacts of an account were changed.
     AccountChanged {
         /// The account.
         account: AccountId,
-    },
+    } = 4,
     /// An account was deactivated.
     AccountDeactivated {
         /// The account.
         account: AccountId,
-    },
+    } = 5,
     /// The validation of a name succeeded or failed.
     NameChecked {
         /// The account.
@@ -393,7 +461,7 @@ pub enum ServiceEvent {
         name: San,
         /// True if the validation succeeded.
         proven: bool,
-    },
+    } = 6,
     /// An authorization got its outcome. With the feature `life-cycle` this replaces [`NameChecked`](Self::NameChecked).
     AuthorizationDecided {
         /// The account.
@@ -402,7 +470,7 @@ pub enum ServiceEvent {
         name: San,
         /// The outcome.
         outcome: AuthorizationOutcome,
-    },
+    } = 10,
     /// A certificate was issued.
     CertIssued {
         /// The certificate's holder.
@@ -411,12 +479,12 @@ pub enum ServiceEvent {
         name: Option<San>,
         /// The certificate; `None` if it was refused.
         cert: Option<CertId>,
-    },
+    } = 7,
     /// The holder of a certificate is asked to renew it.
     RenewalRequested {
         /// The certificate.
         cert: CertId,
-    },
+    } = 8,
     /// A certificate was revoked over ACME.
     CertRevoked {
         /// The certificate.
@@ -425,24 +493,24 @@ pub enum ServiceEvent {
         account: Option<AccountId>,
         /// The reason.
         reason: Reason,
-    },
+    } = 9,
     /// A workload was allowed on workers.
     WorkloadAllowed {
         /// The workload.
         workload: NodeId,
         /// The patterns of the workers' ids.
         nodes: Vec<String>,
-    },
+    } = 11,
     /// The suspended rules from before a time were confirmed.
     RulesConfirmed {
         /// That time.
         unchanged_since: UnixTime,
-    },
+    } = 14,
     /// Rules of a workload were removed.
     WorkloadForbidden {
         /// The workload.
         workload: NodeId,
         /// The patterns of these rules; empty for all.
         nodes: Vec<String>,
-    },
+    } = 12,
 }

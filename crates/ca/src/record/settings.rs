@@ -1,10 +1,11 @@
 //! The lifetimes that a cluster issues with.
 
+use crate::format::Persist;
 use certus_pki::defaults::{ISSUER_OVER_LEAF, LEAF_LIFETIME};
 use certus_pki::{LeafPlan, Lifetime, PublicKey, Role, San, SpiffeId, UnixTime, Validity};
 
 /// The lifetimes of a cluster's certificates.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 pub struct Settings {
     /// The lifetime of managers' and workers' certificates.
     pub leaf_lifetime: Lifetime,

@@ -4,11 +4,13 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use crate::format::{Malformed, Persist, Reader, Writer};
 use certus_pki::escape::shorten;
 use certus_pki::{AltName, San, Subtree};
 
 /// The options of a token for services. A token without this row has none.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Persist)]
+#[record(kind = 0x4a)]
 pub struct TokenOptions {
     /// Its accounts may have every address in these ranges.
     pub ranges: Vec<IpRange>,
@@ -40,6 +42,16 @@ impl IpRange {
     }
 }
 
+impl Persist for IpRange {
+    fn write(&self, out: &mut Writer) {
+        self.to_string().write(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        from.parsed("IP range")
+    }
+}
+
 impl FromStr for IpRange {
     type Err = TokenNameError;
 
@@ -58,12 +70,13 @@ impl fmt::Display for IpRange {
 }
 
 /// A name of a token. Only tokens for services can have ranges.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum TokenName {
     /// A DNS name, a wildcard or an IP address.
-    San(San),
+    San(San) = 1,
     /// A range of IP addresses.
-    Range(IpRange),
+    Range(IpRange) = 2,
 }
 
 impl TokenName {

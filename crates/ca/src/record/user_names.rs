@@ -7,9 +7,10 @@ use std::fmt;
 use certus_pki::{Sha256, escape};
 
 use super::{AddressClaims, TokenSubject};
+use crate::format::Persist;
 
 /// The client of an OpenID provider by which people log in.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Persist)]
 pub struct LoginClient {
     /// The provider.
     pub issuer: String,
@@ -54,7 +55,8 @@ impl fmt::Display for LoginClient {
 }
 
 /// The user names that one client gets.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x6f)]
 pub struct NameSource {
     /// The client. Its id is empty if only an operator has said that the provider has the claims.
     pub client: LoginClient,
@@ -89,7 +91,7 @@ impl fmt::Display for NameSource {
 }
 
 /// The claims that a login has lacked, and that counted as shown because its client had got all claims.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Absence {
     /// The login's client.
     pub client: LoginClient,
@@ -98,7 +100,8 @@ pub struct Absence {
 }
 
 /// The different absences of a subject's logins, that of the last login first.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x70)]
 pub(crate) struct Absences {
     pub(crate) subject: TokenSubject,
     pub(crate) all: Vec<Absence>,

@@ -5,16 +5,18 @@ use std::fmt;
 use certus_pki::{Reason, SpiffeId, UnixTime};
 
 use super::TokenSubject;
+use crate::format::{Document, Malformed, Persist, Reader, Times, Writer};
 
 /// The party that a block keeps out.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
 pub enum BlockTarget {
     /// Any node with this identity.
-    Id(SpiffeId),
+    Id(SpiffeId) = 1,
     /// Any node whose token has this issuer and subject.
-    Subject(TokenSubject),
+    Subject(TokenSubject) = 2,
     /// Any subject whose tokens have had this e-mail address, in lower case.
-    Address(String),
+    Address(String) = 3,
 }
 
 impl BlockTarget {
@@ -56,15 +58,55 @@ pub struct Block {
     pub required: AddressClaims,
 }
 
+/// The last byte has both `is_person` and `required`: only the block of an address requires anything, and it is always for a person.
+impl Persist for Block {
+    fn write(&self, out: &mut Writer) {
+        self.target.write(out);
+        self.by.write(out);
+        self.at.write(out);
+        self.reason.write(out);
+        self.message.write(out);
+        self.subjects.write(out);
+        match self.required {
+            AddressClaims::NONE | AddressClaims::ALL => self.is_person.write(out),
+            some => some.write(out),
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let (target, by, at) = (Persist::read(from)?, Persist::read(from)?, Persist::read(from)?);
+        let (reason, message, subjects) = (Persist::read(from)?, Persist::read(from)?, Persist::read(from)?);
+        let what = "party of a block";
+        let (is_person, required) = match (from.byte(what)?, &target) {
+            (1, BlockTarget::Address(_)) => (true, AddressClaims::ALL),
+            (tag @ (2 | 4..), BlockTarget::Address(_)) => (true, Persist::read(&mut Reader::new(&[tag]))?),
+            (tag @ (0 | 1), _) => (tag == 1, AddressClaims::NONE),
+            (actual, _) => return Err(Malformed::UnknownTag { what, actual }),
+        };
+        Ok(Block { target, by, at, reason, message, subjects, is_person, required })
+    }
+}
+
+impl Document for Block {
+    const KIND: u8 = 0x61;
+    const HAS_EVENTS: bool = true;
+
+    fn set_back(&mut self, to: UnixTime) {
+        self.at.set_back(to);
+    }
+}
+
 /// The e-mail addresses that the tokens of a subject have had, the newest first.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x62)]
 pub(crate) struct Addresses {
     pub(crate) subject: TokenSubject,
     pub(crate) all: Vec<String>,
 }
 
 /// A reported compromise.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x63, events(at))]
 pub struct Incident {
     /// The incident's number; the first is 1.
     pub number: u64,
@@ -98,7 +140,8 @@ impl fmt::Display for Incident {
 }
 
 /// The suspension of one credential by one incident.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x64, events(confirmed))]
 pub(crate) struct Suspension {
     pub(crate) incident: u64,
     /// The time and the audit record of its confirmation. An intruder may have made that too.
@@ -106,14 +149,14 @@ pub(crate) struct Suspension {
 }
 
 /// The kinds of credentials that a compromise suspends. Each has a command that confirms them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 pub enum Suspendable {
     /// ACME accounts.
-    Accounts,
+    Accounts = 1,
     /// Rules for workloads.
-    WorkloadRules,
+    WorkloadRules = 2,
     /// Admission rules.
-    AdmissionRules,
+    AdmissionRules = 3,
 }
 
 /// A set of the claims that can have a person's address. She can withhold each, because she chooses her scopes.
@@ -175,4 +218,34 @@ impl FromIterator<AddressClaims> for AddressClaims {
     fn from_iter<I: IntoIterator<Item = AddressClaims>>(sets: I) -> AddressClaims {
         sets.into_iter().fold(AddressClaims::NONE, AddressClaims::with)
     }
+}
+
+/// Each set of claims, in the order of its tag. The first tag is 1.
+const CLAIM_SETS: [AddressClaims; 8] = [
+    AddressClaims::NONE,
+    AddressClaims::EMAIL,
+    AddressClaims::ALL,
+    AddressClaims::USER_NAMES,
+    AddressClaims::PREFERRED_USERNAME,
+    AddressClaims::UPN,
+    AddressClaims::EMAIL.with(AddressClaims::PREFERRED_USERNAME),
+    AddressClaims::EMAIL.with(AddressClaims::UPN),
+];
+
+impl Persist for AddressClaims {
+    fn write(&self, out: &mut Writer) {
+        let (tag, _) = (1..).zip(CLAIM_SETS).find(|(_, set)| set == self).expect("each set has a tag");
+        out.byte(tag);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let what = "set of claims";
+        let actual = from.byte(what)?;
+        let found = (1..).zip(CLAIM_SETS).find(|(tag, _)| *tag == actual);
+        found.map(|(_, set)| set).ok_or(Malformed::UnknownTag { what, actual })
+    }
+}
+
+impl Document for AddressClaims {
+    const KIND: u8 = 0x6e;
 }

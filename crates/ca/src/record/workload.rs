@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::format::Persist;
 use certus_pki::{NodeId, Sha256, SpiffeId, UnixTime};
 
 /// The id of a [`WorkloadRule`]. The rules of one workload are adjacent in this order.
@@ -19,7 +20,8 @@ impl RuleId {
 }
 
 /// A rule that lets workers request the certificate of a workload.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x48, events(allowed_at, suspended_at))]
 pub struct WorkloadRule {
     /// The last part of the workload's SPIFFE ID.
     pub workload: NodeId,
@@ -61,7 +63,8 @@ impl fmt::Display for WorkloadRule {
 }
 
 /// The number of certificates that a worker has requested for others in one day.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x49, events(from))]
 pub(crate) struct DayCount {
     pub(crate) from: UnixTime,
     pub(crate) count: u32,

@@ -4,41 +4,43 @@ use certus_pki::diagnostic::in_shell;
 use certus_pki::{Diagnostic, ErrorCode, NodeId, SpiffeId, UnixTime, error_code, escape};
 
 use super::Refusal;
+use crate::format::Persist;
 use crate::record::{Block, BlockTarget, Incident};
 
 /// Why a command about a rule, or a request by a rule, is refused.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Persist)]
+#[repr(u8)]
 pub enum RuleRefusal {
     /// There is no such rule.
     #[error("the cluster has no join rule {name}")]
     Unknown {
         /// The rule.
         name: NodeId,
-    },
+    } = 1,
     /// A rule has this name already.
     #[error("the rule {name} exists already")]
     Exists {
         /// The rule.
         name: NodeId,
-    },
+    } = 2,
     /// The rule has changed since the token was compared with it, or the token has expired since.
     #[error("the rule or the token changed during this request")]
-    Outdated,
+    Outdated = 3,
     /// The rule waits for a confirmation.
     #[error("the join rule that matches this JWT is suspended")]
     Suspended {
         /// The start of the suspension.
         since: UnixTime,
-    },
+    } = 4,
     /// Another key has joined with the token.
     #[error("another key has joined with this JWT")]
-    TokenUsed,
+    TokenUsed = 5,
     /// The node renews only with a token of its subject.
     #[error("{} joined through a join rule, so it renews only with a fresh JWT of the same subject", .node.id)]
     NeedsToken {
         /// The node.
         node: SpiffeId,
-    },
+    } = 6,
     /// The id is blocked.
     #[error("{} is blocked", .node.id)]
     Blocked {
@@ -46,13 +48,13 @@ pub enum RuleRefusal {
         node: SpiffeId,
         /// The time of the revocation.
         since: UnixTime,
-    },
+    } = 7,
     /// The id is that of a node with another origin.
     #[error("the id {} was given to another subject, or to a node with a join token", .node.id)]
     OfAnother {
         /// The node.
         node: SpiffeId,
-    },
+    } = 8,
     /// The token's subject or e-mail address is blocked.
     #[error("{} is blocked", escape::line(&.target.to_string()))]
     SubjectBlocked {
@@ -60,19 +62,19 @@ pub enum RuleRefusal {
         target: BlockTarget,
         /// The start of the block.
         since: UnixTime,
-    },
+    } = 20,
     /// There is no block with this target.
     #[error("there is no block for {}", escape::line(&.target.to_string()))]
     NotBlocked {
         /// The target.
         target: BlockTarget,
-    },
+    } = 21,
     /// A confirmation names no single incident.
     #[error("it is not clear which incident is meant")]
     WhichIncident {
         /// The incidents that have suspensions of this kind.
         open: Vec<Incident>,
-    },
+    } = 22,
     /// A restore is not approved yet.
     #[error(
         "the cluster was restored from a backup: rules, ACME accounts and expired certificates are suspended until an admin approves"
@@ -80,19 +82,19 @@ pub enum RuleRefusal {
     AwaitsApproval {
         /// The time of the restore.
         since: UnixTime,
-    },
+    } = 30,
     /// An admin from before a restore needs a confirmation.
     #[error("the managers were restored, so {} has only the permission level operate until another admin confirms the level admin", .admin.id)]
     Unconfirmed {
         /// That admin.
         admin: SpiffeId,
-    },
+    } = 32,
     /// A certificate that is not on record is shorter than the cluster's, and nothing says why.
     #[error("it is not known how {} got this short-lived certificate", .node.id)]
     OriginUnknown {
         /// The node.
         node: SpiffeId,
-    },
+    } = 31,
     /// A certificate that is not on record may be from a token whose holders were revoked.
     #[error("{} may have joined with the token {token}, and everything that enrolled with that token was revoked", .node.id)]
     HoldersRevoked {
@@ -100,7 +102,7 @@ pub enum RuleRefusal {
         node: SpiffeId,
         /// The token.
         token: certus_pki::TokenId,
-    },
+    } = 33,
 }
 
 impl RuleRefusal {

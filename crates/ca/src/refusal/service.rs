@@ -2,17 +2,19 @@
 
 use certus_pki::{Diagnostic, ErrorCode, NodeId, San, TokenId, UnixTime, error_code};
 
+use crate::format::Persist;
 use crate::record::{AccountId, ServiceProfile};
 
 /// The reason why a command about a service was refused.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Persist)]
+#[repr(u8)]
 pub enum ServiceRefusal {
     /// The account does not exist.
     #[error("the cluster has no ACME account {account}")]
     UnknownAccount {
         /// The requested account.
         account: AccountId,
-    },
+    } = 1,
     /// The account was deactivated, or its token was revoked.
     #[error("the ACME account {account} was deactivated")]
     AccountEnded {
@@ -20,13 +22,13 @@ pub enum ServiceRefusal {
         account: AccountId,
         /// The time of the deactivation or revocation.
         at: UnixTime,
-    },
+    } = 2,
     /// Another account has the key.
     #[error("the key belongs to the ACME account {account}")]
     KeyInUse {
         /// The account that has the key.
         account: AccountId,
-    },
+    } = 3,
     /// The token admits no accounts now.
     #[error("the EAB credentials cannot create another ACME account: {why}")]
     TokenClosed {
@@ -34,7 +36,7 @@ pub enum ServiceRefusal {
         token: TokenId,
         /// The reason.
         why: String,
-    },
+    } = 4,
     /// The token of the account does not permit the name.
     #[error("the account may not have the name {name}")]
     NameNotPermitted {
@@ -42,19 +44,19 @@ pub enum ServiceRefusal {
         name: San,
         /// The names that it may have.
         permitted: Vec<San>,
-    },
+    } = 5,
     /// The account has no valid authorization for the name.
     #[error("the account has not proven that it controls {name}")]
     NotProven {
         /// The name.
         name: San,
-    },
+    } = 6,
     /// A certificate with this key was revoked for `keyCompromise`.
     #[error("the key was revoked with an earlier certificate")]
-    KeyRevoked,
+    KeyRevoked = 7,
     /// The order has a certificate for another key.
     #[error("the order has a certificate for another key")]
-    OrderClosed,
+    OrderClosed = 8,
     /// The account has reached its daily limit of records.
     #[error("the ACME account {account} has reached its limit for a day")]
     TooManyRecords {
@@ -62,7 +64,7 @@ pub enum ServiceRefusal {
         account: AccountId,
         /// The time at which the limit resets.
         again_at: UnixTime,
-    },
+    } = 9,
     /// The account gets no certificate until an admin confirms it.
     #[error("the ACME account {account} is suspended: an attacker may have created or changed it")]
     AccountSuspended {
@@ -70,7 +72,7 @@ pub enum ServiceRefusal {
         account: AccountId,
         /// The start of the suspension.
         since: UnixTime,
-    },
+    } = 10,
     /// The terms of the account's token exclude this profile.
     #[error("the account's EAB credentials do not permit the profile {}", .profile.name())]
     ProfileNotPermitted {
@@ -78,7 +80,7 @@ pub enum ServiceRefusal {
         profile: ServiceProfile,
         /// The profiles that it permits.
         permitted: Vec<ServiceProfile>,
-    },
+    } = 11,
     /// A worker requests a certificate with a name that its own certificate does not have.
     #[error("{name} is not among the SANs of the worker {node}")]
     NameNotOwn {
@@ -88,7 +90,7 @@ pub enum ServiceRefusal {
         node: NodeId,
         /// The names in the worker's certificate.
         own: Vec<San>,
-    },
+    } = 12,
     /// No rule in force allows the workload on the worker.
     #[error("the workload {workload} is {} on {node}", if *.is_suspended { "suspended" } else { "not allowed" })]
     WorkloadNotAllowed {
@@ -98,7 +100,7 @@ pub enum ServiceRefusal {
         node: NodeId,
         /// True if a suspended rule would allow it.
         is_suspended: bool,
-    },
+    } = 13,
     /// The name was removed from the worker's token or rule.
     #[error("the SAN {name} was removed from {node}")]
     NameWithdrawn {
@@ -106,7 +108,7 @@ pub enum ServiceRefusal {
         name: San,
         /// The worker.
         node: NodeId,
-    },
+    } = 17,
     /// The rule that allowed the workload on the worker was removed.
     #[error("the workload {workload} is no longer allowed on {node}")]
     WorkloadWithdrawn {
@@ -114,7 +116,7 @@ pub enum ServiceRefusal {
         workload: NodeId,
         /// The worker.
         node: NodeId,
-    },
+    } = 18,
     /// The worker has reached a limit of the certificates that it requests for others.
     #[error("{node} has requested too many certificates for applications")]
     TooManyDependents {
@@ -122,7 +124,7 @@ pub enum ServiceRefusal {
         node: NodeId,
         /// The time from which it gets another one.
         again_at: UnixTime,
-    },
+    } = 14,
     /// The workload has no rule, or none with this pattern.
     #[error("the workload {workload} has no {}", if .known.is_empty() { "rule" } else { "such rule" })]
     UnknownRule {
@@ -130,13 +132,13 @@ pub enum ServiceRefusal {
         workload: NodeId,
         /// The patterns of its rules.
         known: Vec<String>,
-    },
+    } = 15,
     /// An operator without the grant `admin` requests a name that no token for services permits.
     #[error("no EAB credentials permit the name {name}, so it requires the permission level admin")]
     NameNeedsAdmin {
         /// The name, or the subject.
         name: String,
-    },
+    } = 16,
 }
 
 impl ServiceRefusal {

@@ -20,7 +20,8 @@ struct Rules {
 #[rustfmt::skip]
 const CRATES: &[Rules] = &[
     Rules { name: "pki", uses: &[], without: &["tokio", "rand", "tonic", "openraft", "redb", "serde", "tracing"] },
-    Rules { name: "ca", uses: &["pki"], without: &["tokio", "rand", "tonic", "prost", "openraft", "redb", "aws-lc-rs", "rustls", "tracing"] },
+    Rules { name: "derive", uses: &[], without: &[] },
+    Rules { name: "ca", uses: &["pki", "derive"], without: &["tokio", "rand", "tonic", "prost", "openraft", "redb", "aws-lc-rs", "rustls", "tracing"] },
     Rules { name: "os", uses: &["pki"], without: &["rustls", "serde"] },
     Rules { name: "hsm", uses: &["pki", "os"], without: &["rustls", "serde"] },
     Rules { name: "cadir", uses: &["pki", "os", "hsm"], without: &["tokio", "rustls", "serde", "serde_json", "tracing", "aws-lc-rs"] },

@@ -1,6 +1,6 @@
 //! Records the e-mail addresses of subjects, by which blocks find them.
 
-use certus_pki::{Feature, Role, SpiffeId};
+use certus_pki::{Feature, Role, Sha256, SpiffeId};
 
 use super::check_text;
 use crate::command::{Reply, RuleRequest};
@@ -8,14 +8,12 @@ use crate::decide::{ChangeSet, withdraw};
 use crate::limits::ADDRESSES_MAX;
 use crate::matching::claims_of_addresses;
 use crate::plan::Abort;
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::{
     Absence, Absences, AddressClaims, Addresses, Admission, AdmissionRule, Block, BlockTarget, TokenSubject,
 };
 use crate::refusal::{Refusal, RuleRefusal};
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::blocks::{ABSENCES, ADDRESS_CLAIMS, ADDRESSES, EVER_WITHHELD, LAST_LOGINS};
 
 /// Records the addresses in a verified token. Former ones stay, so that a new address does not evade a block.
 pub(in crate::decide) fn record_addresses(
@@ -34,7 +32,7 @@ pub(in crate::decide) fn record_addresses(
             all.push(address);
         }
     }
-    change_set.put(Table::Meta, key::addresses(subject), &Addresses { subject: subject.clone(), all });
+    change_set.put(ADDRESSES.at(subject), &Addresses { subject: subject.clone(), all });
     if !replay::has(change_set.view, Feature::StrictBlocks)? {
         return Ok(());
     }
@@ -67,15 +65,15 @@ pub(in crate::decide) fn record_login(
     let is_restored = change_set.cluster.epoch.generation > 0;
     all.retain(|earlier| is_restored && earlier != absence && earlier.claims != AddressClaims::NONE);
     all.insert(0, absence.clone());
-    change_set.put(Table::Meta, key::absences(subject), &Absences { subject: subject.clone(), all });
-    change_set.put(Table::Meta, key::last_login(subject), &shown);
+    change_set.put(ABSENCES.at(subject), &Absences { subject: subject.clone(), all });
+    change_set.put(LAST_LOGINS.at(subject), &shown);
     if shown != AddressClaims::ALL {
         let all = read::ever_withheld(change_set.view, subject)?.with(AddressClaims::ALL.without(shown));
-        change_set.put(Table::Meta, key::ever_withheld(subject), &all);
+        change_set.put(EVER_WITHHELD.at(subject), &all);
     }
     for (address, claims) in claims_of_addresses(by_claim) {
         let all = read::claims_with_address(change_set.view, address)?.with(claims);
-        change_set.put(Table::Meta, key::claims_with_address(address), &all);
+        change_set.put(ADDRESS_CLAIMS.at(Sha256::of(address.as_bytes())), &all);
     }
     Ok(Reply::Done { revision: change_set.next_epoch().revision })
 }
@@ -117,11 +115,7 @@ pub(in crate::decide) fn outdate(
             && is_chosen(&admission)?
             && let Some(shown) = read::last_shown(view, &admission.subject)?
         {
-            change_set.put(
-                Table::Meta,
-                key::last_login(&admission.subject),
-                &shown.without(AddressClaims::USER_NAMES),
-            );
+            change_set.put(LAST_LOGINS.at(&admission.subject), &shown.without(AddressClaims::USER_NAMES));
             outdated.push(node);
         }
     }

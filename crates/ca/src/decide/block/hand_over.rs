@@ -8,12 +8,10 @@ use crate::command::CreateToken;
 use crate::decide::{ChangeSet, block, withdraw, withdrawal_rows};
 use crate::matching::shared;
 use crate::plan::{Abort, ends_block};
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::{Block, BlockTarget, Event, LifeCycleEvent, LostId, TokenRecord, TokenSubject};
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::blocks::LOST_IDS;
 
 /// Records that `token` gives `node` to the subject `to`, or else to the holder of its secret. The caller writes the token.
 pub(in crate::decide) fn record(
@@ -50,7 +48,7 @@ pub(in crate::decide) fn record(
         }
     }
     if let Some(to) = to {
-        change_set.delete(Table::Meta, key::lost_id(node, to));
+        change_set.delete(LOST_IDS.at((to, node)));
         let event = LifeCycleEvent::HandedOver { node: node.clone(), subject: to.clone() };
         change_set.audit(Some(token.by.clone()), Event::LifeCycle(event), None);
     }
@@ -59,11 +57,7 @@ pub(in crate::decide) fn record(
 
 /// Keeps `subject` from the id `node`, until a token names both.
 pub(in crate::decide) fn take_id(change_set: &mut ChangeSet<'_>, node: &SpiffeId, subject: &TokenSubject) {
-    change_set.put(
-        Table::Meta,
-        key::lost_id(node, subject),
-        &LostId { node: node.clone(), subject: subject.clone() },
-    );
+    change_set.put(LOST_IDS.at((subject, node)), &LostId { node: node.clone(), subject: subject.clone() });
 }
 
 /// Refuses a token that replaces a stolen machine of a scale set. Only its block keeps the thief from a new id.

@@ -6,11 +6,9 @@ use certus_pki::{Feature, SpiffeId};
 
 use crate::decide::ChangeSet;
 use crate::plan::Abort;
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::{Absence, Absences, AddressClaims, LoginClient, NameSource, NodeRecord};
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::blocks::{EVER_WITHHELD, LAST_LOGINS, NAME_SOURCES};
 
 /// The people who may have a blocked address, as only a new source shows.
 #[derive(Default)]
@@ -35,7 +33,7 @@ pub(in crate::decide) fn add_sources(
         if !source.is_among(&sources.all) {
             let same = sources.all.iter().chain([source]).filter(|one| one.id() == source.id());
             let merged = NameSource { claims: same.map(|one| one.claims).collect(), ..source.clone() };
-            change_set.put(Table::Meta, key::name_source(&source.id()), &merged);
+            change_set.put(NAME_SOURCES.at(source.id()), &merged);
             sources.all.push(merged);
         }
     }
@@ -50,14 +48,10 @@ pub(in crate::decide) fn add_sources(
     for Absences { subject, all } in read::all_absences(view)? {
         let (last, ever) = (all.iter().take(1).map(void).collect(), all.iter().map(void).collect());
         if let Some(shown) = read::last_shown(view, &subject)?.filter(|shown| shown.overlaps(last)) {
-            change_set.put(Table::Meta, key::last_login(&subject), &shown.without(last));
+            change_set.put(LAST_LOGINS.at(&subject), &shown.without(last));
         }
         if was_lost && ever != AddressClaims::NONE {
-            change_set.put(
-                Table::Meta,
-                key::ever_withheld(&subject),
-                &read::ever_withheld(view, &subject)?.with(ever),
-            );
+            change_set.put(EVER_WITHHELD.at(&subject), &read::ever_withheld(view, &subject)?.with(ever));
         }
         changed = changed.with(ever);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use certus_pki::{Certificate, Feature};
+use certus_pki::{Certificate, Feature, Sha256};
 
 use crate::decide::withdrawal_rows::{put_block, put_suspension};
 use crate::decide::{ChangeSet, block, incident, withdraw};
@@ -10,8 +10,10 @@ use crate::limits::LISTED_AFTER_EXPIRY;
 use crate::plan::Abort;
 use crate::read::{self, AnyToken, series_key};
 use crate::record::{JournalHead, LifeCycleState, ServiceCert, Suspension};
-use crate::store::Table;
-use crate::tables::{META_JOURNAL_HEAD, META_LIFE_CYCLE, key};
+use crate::tables::apps::{SERIES, SERVICE_CERTS};
+use crate::tables::cluster::LIFE_CYCLE;
+use crate::tables::journal::JOURNAL_HEAD;
+use crate::tables::nodes::REVOKED_BY_EXPIRY;
 
 /// Runs once, when `feature` comes into use.
 pub(super) fn migrate(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<(), Abort> {
@@ -25,7 +27,7 @@ pub(super) fn migrate(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<(
         }
         Some(Feature::Journal) => {
             let head = JournalHead { bytes: 0, complete_from: change_set.cluster.epoch, revocations: 0 };
-            change_set.put(Table::Meta, META_JOURNAL_HEAD.to_vec(), &head);
+            change_set.put(JOURNAL_HEAD, &head);
         }
         Some(Feature::StrictBlocks) => {
             for (node, thief) in read::replaced_after_theft(change_set.view)? {
@@ -47,10 +49,10 @@ fn begin_life_cycle(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     let longest_lifetime = change_set.cluster.longest_lifetime();
     let state =
         LifeCycleState { operator_lifetime: None, key_type: None, longest_lifetime, salts: Vec::new() };
-    change_set.put(Table::Meta, META_LIFE_CYCLE.to_vec(), &state);
+    change_set.put(LIFE_CYCLE, &state);
     change_set.cluster.life_cycle = Some(state);
     for revocation in revocations {
-        change_set.put(Table::Meta, key::revocation(revocation.not_after, &revocation.cert), &revocation);
+        change_set.put(REVOKED_BY_EXPIRY.at((revocation.not_after, revocation.cert)), &revocation);
     }
     for token in read::open_tokens(change_set.view, change_set.at)? {
         match token {
@@ -71,7 +73,7 @@ fn begin_life_cycle(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
 
 /// Sorts the valid certificates of earlier versions into series. Those versions grouped them by the first name alone.
 fn begin_series(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    let mut series: BTreeMap<Vec<u8>, Vec<ServiceCert>> = BTreeMap::new();
+    let mut series: BTreeMap<Sha256, Vec<ServiceCert>> = BTreeMap::new();
     for cert in read::live_service_certs(change_set.view, change_set.at)? {
         if let Ok(certificate) = Certificate::from_der(&cert.der) {
             series
@@ -80,17 +82,14 @@ fn begin_series(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
                 .push(cert);
         }
     }
-    for (row, mut certs) in series {
+    for (key, mut certs) in series {
         // Of two certificates from the same second, the one that is not replaced is the later one.
         certs.sort_by_key(|cert| (cert.issued_at, cert.replaced_by.is_none()));
         let Some(last) = certs.pop() else { continue };
-        change_set.put(Table::Meta, row, &last.cert);
+        change_set.put(SERIES.at(key), &last.cert);
         for cert in certs.into_iter().filter(|cert| cert.replaced_by.is_none()) {
-            change_set.put(
-                Table::Meta,
-                key::service_cert(&cert.cert),
-                &ServiceCert { replaced_by: Some(last.cert), ..cert },
-            );
+            change_set
+                .put(SERVICE_CERTS.at(cert.cert), &ServiceCert { replaced_by: Some(last.cert), ..cert });
         }
         let successor =
             last.replaced_by.map(|id| read::service_cert(change_set.view, &id)).transpose()?.flatten();
@@ -98,11 +97,7 @@ fn begin_series(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
             Certificate::from_der(&cert.der).ok().map(|parsed| parsed.public_key.key_type())
         };
         if successor.is_some_and(|successor| type_of(&successor) != type_of(&last)) {
-            change_set.put(
-                Table::Meta,
-                key::service_cert(&last.cert),
-                &ServiceCert { replaced_by: None, ..last },
-            );
+            change_set.put(SERVICE_CERTS.at(last.cert), &ServiceCert { replaced_by: None, ..last });
         }
     }
     Ok(())

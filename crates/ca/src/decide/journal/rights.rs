@@ -4,17 +4,21 @@ use certus_pki::{IssuerRef, NodeSubject, Role, Sha256, TokenId, UnixTime};
 
 use crate::read::{self, AnyToken, Credential, company};
 use crate::record::{
-    AdmissionRule, Allowance, Block, IssuerEnd, LostId, NodeRecord, Remainder, RevokedHolders, RuleRecord,
-    ServiceAccount, TokenRecord, Withdrawal, WorkloadRule,
+    AdmissionRule, Allowance, LostId, Remainder, RevokedHolders, RuleRecord, TokenRecord, Withdrawal,
 };
 use crate::store::{StoreError, Table, View};
-use crate::tables::{
-    META_ADMISSION_RULE, META_ADOPTED_CA, META_BLOCK, META_CONSTANTS, META_ISSUER_CERT, META_ISSUER_END,
-    META_LIFE_CYCLE, META_LOST_ID, META_NAME_SOURCE, META_POLICY, META_REVOKED_HOLDERS,
-    META_REVOKED_SIGNATURE, META_ROLE_IN_SUBJECT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT,
-    META_SERVICE_ISSUER, META_SERVICE_TOKEN, META_SIGNATURES_REMOVED, META_SUSPENSION, META_TERMS,
-    META_TOKEN_OPTIONS, META_UNRECORDED_DISTRUSTED, META_WORKLOAD_RULE, get, key,
-};
+use crate::tables::adopted::ADOPTED_CA;
+use crate::tables::apps::{ACCOUNTS, WORKLOAD_RULES};
+use crate::tables::blocks::{BLOCKS, LOST_IDS, NAME_SOURCES};
+use crate::tables::cluster::{CONSTANTS, LIFE_CYCLE};
+use crate::tables::incidents::SUSPENSIONS;
+use crate::tables::issuers::{ISSUER_CERTS, ISSUER_ENDS, ISSUERS, SERVICE_ISSUERS, UNRECORDED_DISTRUSTED};
+use crate::tables::journal::REVOKED_HOLDERS;
+use crate::tables::nodes::NODES;
+use crate::tables::roots::{FORMER_ROOTS, REVOKED_SIGNATURES, ROOT_ROTATION, ROOTS, SIGNATURES_REMOVED};
+use crate::tables::rules::ADMISSION_RULES;
+use crate::tables::settings::{POLICY, ROLE_IN_SUBJECT};
+use crate::tables::tokens::{SERVICE_TOKENS, TERMS, TOKEN_OPTIONS, TOKENS};
 
 /// The rows that together hold the rights of one subject.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,14 +30,14 @@ pub(super) enum Rights {
     AdmissionRule(Vec<u8>),
     WorkloadRule(Vec<u8>),
     Account(Vec<u8>),
-    Token([u8; 6]),
-    Holders([u8; 6]),
+    Token(TokenId),
+    Holders(TokenId),
     Settings,
     AdoptedCa,
     Root,
-    RootEnded([u8; 32]),
-    Issuer([u8; 32]),
-    Signed([u8; 32]),
+    RootEnded(Sha256),
+    Issuer(Sha256),
+    Signed(Sha256),
     Signature(Sha256),
     SignaturesRemoved,
     SignatureRevoked(Sha256),
@@ -42,64 +46,66 @@ pub(super) enum Rights {
 impl Rights {
     /// Returns the rights that a row belongs to.
     pub(super) fn of(table: Table, row: &[u8]) -> Option<Rights> {
-        let token = || row.last_chunk().copied().map(Rights::Token);
-        let has = |prefix: &[u8]| row.starts_with(prefix);
-        match table {
-            Table::Nodes if has(&key::role(Role::Client)) => Some(Rights::Grant(row.to_vec())),
-            Table::Tokens => token(),
-            Table::Roots => row.last_chunk().copied().map(Rights::RootEnded),
-            Table::Meta if has(META_ISSUER_END) || has(META_UNRECORDED_DISTRUSTED) => {
-                row.last_chunk().copied().map(Rights::Issuer)
-            }
-            Table::Issuers => row.last_chunk().copied().map(Rights::Signed),
-            Table::Meta if has(META_SERVICE_ISSUER) => row.last_chunk().copied().map(Rights::Signed),
-            Table::Meta if has(META_ISSUER_CERT) => {
-                row[META_ISSUER_CERT.len()..].first_chunk().copied().map(Rights::Signed)
-            }
-            Table::Meta if has(META_SUSPENSION) => Rights::of(
-                table,
-                row.get(META_SUSPENSION.len()..row.len().checked_sub(1 + size_of::<u64>())?)?,
-            ),
-            Table::Meta if has(META_BLOCK) => Some(Rights::Block(row.to_vec())),
-            Table::Meta if has(META_LOST_ID) => Some(Rights::Id(row.to_vec())),
-            Table::Meta if has(META_NAME_SOURCE) => Some(Rights::UserNames(row.to_vec())),
-            Table::Meta if has(META_ADMISSION_RULE) => Some(Rights::AdmissionRule(row.to_vec())),
-            Table::Meta if has(META_WORKLOAD_RULE) => Some(Rights::WorkloadRule(row.to_vec())),
-            Table::Meta if has(META_SERVICE_ACCOUNT) => Some(Rights::Account(row.to_vec())),
-            Table::Meta if has(META_SERVICE_TOKEN) || has(META_TERMS) || has(META_TOKEN_OPTIONS) => token(),
-            Table::Meta if has(META_REVOKED_HOLDERS) => row.last_chunk().copied().map(Rights::Holders),
-            Table::Meta
-                if [META_CONSTANTS, META_LIFE_CYCLE, META_POLICY, META_ROLE_IN_SUBJECT].contains(&row) =>
-            {
-                Some(Rights::Settings)
-            }
-            Table::Meta if row == META_ADOPTED_CA => Some(Rights::AdoptedCa),
-            Table::Meta if row == META_ROOT_ROTATION => Some(Rights::Root),
-            Table::Meta if row == META_SIGNATURES_REMOVED => Some(Rights::SignaturesRemoved),
-            Table::Meta if has(META_REVOKED_SIGNATURE) => {
-                row.last_chunk().copied().map(Sha256::from_bytes).map(Rights::SignatureRevoked)
-            }
-            _ => None,
+        let bytes = |key: Option<&[u8]>| key.map(<[u8]>::to_vec);
+        let hash = |key: Option<&[u8]>| key?.first_chunk().copied().map(Sha256::from_bytes);
+        let id = |key: Option<&[u8]>| key?.first_chunk().copied().map(TokenId::from_bytes);
+        if let Some(key) = SUSPENSIONS.suffix_of(table, row) {
+            // The row of the credential, a slash, and the number of the incident.
+            return Rights::of(table, key.get(..key.len().checked_sub(1 + size_of::<u64>())?)?);
         }
+        let is_setting = CONSTANTS.is(table, row)
+            || LIFE_CYCLE.is(table, row)
+            || POLICY.is(table, row)
+            || ROLE_IN_SUBJECT.is(table, row);
+        let token = TOKENS.suffix_of(table, row).or(SERVICE_TOKENS.suffix_of(table, row));
+        let terms = TERMS.suffix_of(table, row).or(TOKEN_OPTIONS.suffix_of(table, row));
+        let issuer = ISSUERS.suffix_of(table, row).or(SERVICE_ISSUERS.suffix_of(table, row));
+        let ended = ISSUER_ENDS.suffix_of(table, row).or(UNRECORDED_DISTRUSTED.suffix_of(table, row));
+        let found = [
+            bytes(NODES.suffix_of(table, row).filter(|key| key.starts_with(b"client/"))).map(Rights::Grant),
+            bytes(BLOCKS.suffix_of(table, row)).map(Rights::Block),
+            bytes(LOST_IDS.suffix_of(table, row)).map(Rights::Id),
+            bytes(NAME_SOURCES.suffix_of(table, row)).map(Rights::UserNames),
+            bytes(ADMISSION_RULES.suffix_of(table, row)).map(Rights::AdmissionRule),
+            bytes(WORKLOAD_RULES.suffix_of(table, row)).map(Rights::WorkloadRule),
+            bytes(ACCOUNTS.suffix_of(table, row)).map(Rights::Account),
+            id(token.or(terms)).map(Rights::Token),
+            id(REVOKED_HOLDERS.suffix_of(table, row)).map(Rights::Holders),
+            hash(ROOTS.suffix_of(table, row)).map(Rights::RootEnded),
+            hash(ended).map(Rights::Issuer),
+            hash(issuer.or(ISSUER_CERTS.suffix_of(table, row))).map(Rights::Signed),
+            hash(REVOKED_SIGNATURES.suffix_of(table, row)).map(Rights::SignatureRevoked),
+            is_setting.then_some(Rights::Settings),
+            ADOPTED_CA.is(table, row).then_some(Rights::AdoptedCa),
+            ROOT_ROTATION.is(table, row).then_some(Rights::Root),
+            SIGNATURES_REMOVED.is(table, row).then_some(Rights::SignaturesRemoved),
+        ];
+        found.into_iter().flatten().next()
     }
 
     /// Returns what the subject may do in `view`; `None` if it does not exist there.
     pub(super) fn read(&self, view: &dyn View) -> Result<Option<Withdrawal>, StoreError> {
         Ok(match self {
-            Rights::Block(row) => get::<Block>(view, Table::Meta, row)?
+            Rights::Block(row) => BLOCKS
+                .raw(row)
+                .get(view)?
                 .map(|block| Withdrawal::Block { target: block.target.clone(), block: Some(block) }),
-            Rights::Id(row) => get(view, Table::Meta, row)?.map(|LostId { node, subject }| Withdrawal::Id {
+            Rights::Id(row) => LOST_IDS.raw(row).get(view)?.map(|LostId { node, subject }| Withdrawal::Id {
                 node,
                 subject,
                 is_lost: true,
             }),
             Rights::UserNames(row) => {
-                get(view, Table::Meta, row)?.map(|source| Withdrawal::UserNames { source })
+                NAME_SOURCES.raw(row).get(view)?.map(|source| Withdrawal::UserNames { source })
             }
-            Rights::Grant(row) => get::<NodeRecord>(view, Table::Nodes, row)?
+            Rights::Grant(row) => NODES
+                .raw(row)
+                .get(view)?
                 .map(|record| Withdrawal::Grant { node: record.identity, grant: record.grant }),
             Rights::AdmissionRule(row) => {
-                let Some(RuleRecord { rule, .. }) = get(view, Table::Meta, row)? else { return Ok(None) };
+                let Some(RuleRecord { rule, .. }) = ADMISSION_RULES.raw(row).get(view)? else {
+                    return Ok(None);
+                };
                 let left = remainder(
                     view,
                     Credential::Admission(AdmissionRule::id_of(&rule.name)),
@@ -108,12 +114,12 @@ impl Rights {
                 Some(Withdrawal::AdmissionRule { name: rule.name, left: Some(left) })
             }
             Rights::WorkloadRule(row) => {
-                let Some(rule) = get::<WorkloadRule>(view, Table::Meta, row)? else { return Ok(None) };
+                let Some(rule) = WORKLOAD_RULES.raw(row).get(view)? else { return Ok(None) };
                 let left = Some(remainder(view, Credential::Rule(rule.id()), None)?);
                 Some(Withdrawal::WorkloadRule { workload: rule.workload, nodes: rule.nodes, left })
             }
             Rights::Account(row) => {
-                let Some(account) = get::<ServiceAccount>(view, Table::Meta, row)? else { return Ok(None) };
+                let Some(account) = ACCOUNTS.raw(row).get(view)? else { return Ok(None) };
                 let left = remainder(view, Credential::Account(account.id), Some(account.public_key.hash()))?;
                 Some(Withdrawal::Account {
                     account: account.id,
@@ -121,7 +127,7 @@ impl Rights {
                 })
             }
             Rights::Token(id) => {
-                let Some(token) = AnyToken::read(view, &TokenId::from_bytes(*id))? else { return Ok(None) };
+                let Some(token) = AnyToken::read(view, id)? else { return Ok(None) };
                 let (revoked_at, used) = match &token {
                     AnyToken::Node(token) => (token.revoked_at, token.used),
                     AnyToken::Service(token) => (token.revoked_at, token.used),
@@ -135,7 +141,7 @@ impl Rights {
                 })
             }
             Rights::Holders(id) => {
-                let id = TokenId::from_bytes(*id);
+                let id = *id;
                 let token =
                     read::token(view, &id)?.map(|token| Box::new(TokenRecord { sans: Vec::new(), ..token }));
                 token.zip(read::journal::revoked_holders(view, &id)?).map(
@@ -154,18 +160,16 @@ impl Rights {
             Rights::AdoptedCa => read::adopted_ca(view)?
                 .map(|ca| Withdrawal::AdoptedCa { root: Some(Sha256::of(&ca.root_der)) }),
             Rights::RootEnded(root) => {
-                let root = Sha256::from_bytes(*root);
-                let is_stolen = view.get(Table::Meta, &key::former_root(&root))?.is_none();
+                let root = *root;
+                let is_stolen = !FORMER_ROOTS.at(&root).exists(view)?;
                 read::root(view, &root)?
                     .filter(|record| !record.active)
                     .map(|_| Withdrawal::RootEnded { root, is_stolen })
             }
             Rights::Issuer(issuer) => {
-                let key_hash = Sha256::from_bytes(*issuer);
-                let mut issuer = get(view, Table::Meta, &key::unrecorded_distrusted(&key_hash))?;
-                if get::<IssuerEnd>(view, Table::Meta, &key::issuer_end(&key_hash))?
-                    .is_some_and(|end| end.distrusted)
-                {
+                let key_hash = *issuer;
+                let mut issuer = UNRECORDED_DISTRUSTED.at(key_hash).get(view)?;
+                if ISSUER_ENDS.at(key_hash).get(view)?.is_some_and(|end| end.distrusted) {
                     let own = read::all_issuers(view, UnixTime::default())?
                         .into_iter()
                         .find(|own| own.key_hash == key_hash);
@@ -178,14 +182,15 @@ impl Rights {
                 issuer.map(|issuer| Withdrawal::Issuer { issuer, had_root_key })
             }
             Rights::Signed(issuer) => {
-                let (issuer, ever) = (Sha256::from_bytes(*issuer), UnixTime::default());
+                let (issuer, ever) = (*issuer, UnixTime::default());
                 let own = read::all_issuers(view, ever)?.into_iter().find(|own| own.key_hash == issuer);
                 // An approval records an issuer without a manager. Its entry is from the lost time.
                 let Some(owner) = own.and_then(|own| own.owner) else { return Ok(None) };
                 Some(Withdrawal::Signed { issuer, owner, certs: read::issuer_certs(view, &issuer, ever)? })
             }
-            Rights::SignaturesRemoved => get(view, Table::Meta, META_SIGNATURES_REMOVED)?
-                .map(|epoch| Withdrawal::SignaturesRemoved { epoch }),
+            Rights::SignaturesRemoved => {
+                SIGNATURES_REMOVED.get(view)?.map(|epoch| Withdrawal::SignaturesRemoved { epoch })
+            }
             Rights::Signature(id) => company::journal_entry(view, id)?,
             Rights::SignatureRevoked(id) => company::is_revoked(view, id)?
                 .then_some(Withdrawal::SignatureRevoked { id: *id, is_revoked: true }),

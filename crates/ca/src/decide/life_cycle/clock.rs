@@ -4,26 +4,24 @@
 //! those to come. What has expired meanwhile stays expired, and what was revoked meanwhile stays out.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::Unbounded;
 
-use certus_pki::{Grant, Reason, Revocation, Role, SpiffeId, UnixTime};
+use certus_pki::{Grant, Reason, Role, SpiffeId, UnixTime};
 
 use crate::decide::{ChangeSet, withdraw};
 use crate::format::Document;
-use crate::limits::CHUNK;
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, AnyToken};
 use crate::record::{
-    AdoptedCert, Block, CertRecord, Compromise, DayCount, Event, Incident, IssuerEnd, IssuerRecord,
-    LifeCycleEvent, ManagerRecord, NameProof, NodeRecord, NodeState, OpenTask, Restore, RootRotation,
-    RuleRecord, ServiceAccount, ServiceCert, ServiceHolder, ServiceIssuer, ServiceToken, Since, Suspension,
-    TimeCorrection, TokenRecord, Webhook, WorkloadRule,
+    CertRecord, Event, LifeCycleEvent, NodeState, ServiceCert, ServiceHolder, ServiceToken, TimeCorrection,
+    TokenRecord,
 };
 use crate::refusal::Refusal;
-use crate::store::{StoreError, Table};
-use crate::tables::{
-    META_AUTHORIZATION, META_SIGNED_UNTIL, META_TIME_CORRECTION, decode, key, walk, walk_meta,
-};
+use crate::store::StoreError;
+use crate::tables::apps::{AUTHORIZATIONS, SERVICE_CERTS};
+use crate::tables::cluster::TIME_CORRECTIONS;
+use crate::tables::nodes::{CERTS, CERTS_BY_NODE, NODES};
+use crate::tables::tokens::SERVICE_TOKENS;
+use crate::tables::{Declared, Nul};
 
 pub(super) fn set_back(change_set: &mut ChangeSet<'_>, from: UnixTime, by: &SpiffeId) -> Result<(), Abort> {
     if by.role != Role::Manager {
@@ -37,8 +35,7 @@ pub(super) fn set_back(change_set: &mut ChangeSet<'_>, from: UnixTime, by: &Spif
     }
     change_set.at = to;
     let audit = change_set.next_audit_number();
-    let row = [META_TIME_CORRECTION, &key::number(audit)].concat();
-    change_set.put(Table::Meta, row, &TimeCorrection { from, to, audit });
+    change_set.put(TIME_CORRECTIONS.at(audit), &TimeCorrection { from, to, audit });
     move_times(change_set, from)?;
     // These write some of the same rows again.
     close_tokens(change_set, from)?;
@@ -78,8 +75,8 @@ fn revoke_missed(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
         }
         _ => {}
     })?;
-    walk(view, Table::Nodes, Unbounded, Unbounded, CHUNK, |(_, value)| {
-        let node: NodeRecord = decode(Table::Nodes, &value)?;
+    for node in NODES.span().values(view) {
+        let node = node?;
         nodes.extend(match node.state {
             NodeState::Revoked { at, reason } if at > to => Some((node.identity, (reason, UnixTime::NO_END))),
             NodeState::Active if node.admitted_at > to => {
@@ -87,8 +84,7 @@ fn revoke_missed(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
             }
             _ => None,
         });
-        Ok(true)
-    })?;
+    }
     for (node, (reason, kept_from)) in nodes {
         for cert in read::live_certs(view, &node, to)?.into_iter().filter(|cert| cert.issued_at < kept_from) {
             change_set.revoke(&CertRecord { issued_at: cert.issued_at.min(to), ..cert }, reason);
@@ -127,125 +123,56 @@ fn revoke_missed_services(change_set: &mut ChangeSet<'_>, from: UnixTime) -> Res
     Ok(())
 }
 
+/// The rows of all subjects.
+pub(crate) fn declared_rows() -> impl Iterator<Item = Declared> {
+    let subjects = [
+        crate::tables::adopted::DECLARED,
+        crate::tables::apps::DECLARED,
+        crate::tables::blocks::DECLARED,
+        crate::tables::cluster::DECLARED,
+        crate::tables::incidents::DECLARED,
+        crate::tables::issuers::DECLARED,
+        crate::tables::journal::DECLARED,
+        crate::tables::managers::DECLARED,
+        crate::tables::nodes::DECLARED,
+        crate::tables::roots::DECLARED,
+        crate::tables::rules::DECLARED,
+        crate::tables::settings::DECLARED,
+        crate::tables::tokens::DECLARED,
+    ];
+    subjects.into_iter().flatten().map(|declared| declared())
+}
+
 /// Moves every recorded time of an event that is after the new time to it. Deadlines stay.
 fn move_times(change_set: &mut ChangeSet<'_>, from: UnixTime) -> Result<(), StoreError> {
     let (view, to) = (change_set.view, change_set.at);
-    let tables = [
-        Table::Meta,
-        Table::Nodes,
-        Table::Certs,
-        Table::Tokens,
-        Table::Revoked,
-        Table::Managers,
-        Table::Issuers,
-    ];
-    for table in tables {
-        walk(view, table, Unbounded, Unbounded, CHUNK, |(key, value)| {
-            if !key.starts_with(META_SIGNED_UNTIL) {
-                Row { change_set, table, key, value }.move_times(from)?;
+    for Declared { span, set_back } in declared_rows() {
+        let Some(set_back) = set_back else { continue };
+        for row in span.encoded(view) {
+            let (row, before) = row?;
+            let after = set_back(row.table, &before, to)?;
+            if after != before {
+                change_set.put_encoded(row, after);
             }
-            Ok(true)
-        })?;
-    }
-    // The outcomes of challenges are kept by the expiry of their order.
-    walk_meta(view, META_AUTHORIZATION, &key::time(to), |(key, _)| {
-        change_set.delete(Table::Meta, key);
-        Ok(true)
-    })
-}
-
-struct Row<'a, 'b> {
-    change_set: &'a mut ChangeSet<'b>,
-    table: Table,
-    key: Vec<u8>,
-    value: Vec<u8>,
-}
-
-impl Row<'_, '_> {
-    fn move_times(&mut self, from: UnixTime) -> Result<(), StoreError> {
-        let to = self.change_set.at;
-        let back = |time: &mut UnixTime| *time = to.min(*time);
-        let some = |time: &mut Option<UnixTime>| time.iter_mut().for_each(back);
-        let revoked =
-            |revoked: &mut Option<(UnixTime, Reason)>| revoked.iter_mut().for_each(|(at, _)| back(at));
-        if let Some(before) =
-            self.edit(|cert: &mut CertRecord| (back(&mut cert.issued_at), revoked(&mut cert.revoked)))?
-            && before.issued_at > to
-        {
-            self.change_set.delete(Table::ByNode, key::by_node(&before.node, before.issued_at, &before.cert));
-            self.change_set.mark(Table::ByNode, key::by_node(&before.node, to, &before.cert));
         }
-        self.edit(|node: &mut NodeRecord| {
-            [&mut node.admitted_at, &mut node.window_from].into_iter().for_each(back);
-            if let NodeState::Revoked { at, .. } = &mut node.state {
-                back(at);
-            }
-        })?;
-        self.edit(|cert: &mut ServiceCert| {
-            if cert.issued_at > to {
-                cert.renewal_requested_at = Some(to);
-                cert.renew_by = to;
-            }
-            (back(&mut cert.issued_at), some(&mut cert.renewal_requested_at), revoked(&mut cert.revoked))
-        })?;
-        self.edit(|token: &mut ServiceToken| {
-            // Such a token is closed by its expiry.
-            if token.expires_at <= from {
-                back(&mut token.expires_at);
-            }
-            (back(&mut token.created_at), some(&mut token.revoked_at))
-        })?;
-        self.edit(|proof: &mut NameProof| {
-            some(&mut proof.valid_until);
-            proof.failures.iter_mut().for_each(|failure| back(&mut failure.at));
-        })?;
-        self.edit(|restore: &mut Restore| {
-            [&mut restore.at, &mut restore.data_at].into_iter().for_each(back);
-            restore.salted.iter_mut().for_each(|(at, _)| back(at));
-            if let Some(hold) = &mut restore.hold {
-                back(&mut hold.since);
-                hold.confirmed_rules.iter_mut().for_each(|(_, at)| back(at));
-            }
-        })?;
-        self.edit(|one: &mut TokenRecord| (back(&mut one.created_at), some(&mut one.revoked_at)))?;
-        self.edit(|one: &mut ServiceAccount| {
-            (back(&mut one.created_at), some(&mut one.deactivated_at), back(&mut one.day_from))
-        })?;
-        self.edit(|one: &mut ManagerRecord| (back(&mut one.joined_at), some(&mut one.removed_at)))?;
-        self.edit(|one: &mut RuleRecord| (back(&mut one.set_at), some(&mut one.suspended_at)))?;
-        self.edit(|one: &mut WorkloadRule| (back(&mut one.allowed_at), some(&mut one.suspended_at)))?;
-        self.edit(|one: &mut Suspension| one.confirmed.iter_mut().for_each(|(at, _)| back(at)))?;
-        self.edit(|one: &mut AdoptedCert| revoked(&mut one.revoked))?;
-        self.edit(|one: &mut IssuerRecord| back(&mut one.added_at))?;
-        self.edit(|one: &mut ServiceIssuer| back(&mut one.added_at))?;
-        self.edit(|one: &mut RootRotation| back(&mut one.began_at))?;
-        self.edit(|one: &mut Revocation| back(&mut one.at))?;
-        self.edit(|one: &mut IssuerEnd| back(&mut one.at))?;
-        self.edit(|one: &mut Compromise| back(&mut one.at))?;
-        self.edit(|one: &mut Incident| back(&mut one.at))?;
-        self.edit(|one: &mut Block| back(&mut one.at))?;
-        self.edit(|one: &mut Webhook| back(&mut one.set_at))?;
-        self.edit(|one: &mut DayCount| back(&mut one.from))?;
-        self.edit(|one: &mut OpenTask| back(&mut one.since))?;
-        self.edit(|one: &mut Since| back(&mut one.at))?;
-        Ok(())
     }
-
-    /// Changes the row if it has a `T`. Returns the former value if the new one differs.
-    fn edit<T: Document + Clone + PartialEq, R>(
-        &mut self,
-        change: impl FnOnce(&mut T) -> R,
-    ) -> Result<Option<T>, StoreError> {
-        if self.value.first() != Some(&T::KIND) {
-            return Ok(None);
-        }
-        let before: T = decode(self.table, &self.value)?;
-        let mut after = before.clone();
-        change(&mut after);
-        if after == before {
-            return Ok(None);
-        }
-        self.change_set.put(self.table, self.key.clone(), &after);
-        Ok(Some(before))
+    for cert in CERTS.span().filter(view, |cert| cert.issued_at > to)? {
+        change_set.delete(CERTS_BY_NODE.at((Nul(&cert.node), cert.issued_at, cert.cert)));
+        change_set.mark(CERTS_BY_NODE.at((Nul(&cert.node), to, cert.cert)));
     }
+    for mut cert in SERVICE_CERTS.span().filter(view, |cert| cert.issued_at > to)? {
+        cert.set_back(to);
+        change_set.put(
+            SERVICE_CERTS.at(cert.cert),
+            &ServiceCert { renewal_requested_at: Some(to), renew_by: to, ..cert },
+        );
+    }
+    // These tokens stay expired.
+    for mut token in
+        SERVICE_TOKENS.span().filter(view, |token| to < token.expires_at && token.expires_at <= from)?
+    {
+        token.set_back(to);
+        change_set.put(SERVICE_TOKENS.at(token.token), &ServiceToken { expires_at: to, ..token });
+    }
+    change_set.delete_all(AUTHORIZATIONS.span().since(to))
 }

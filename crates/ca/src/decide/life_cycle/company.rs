@@ -8,12 +8,12 @@ use crate::decide::ChangeSet;
 use crate::decide::admit::parse_certificate;
 use crate::limits::ROOT_SIGNATURES_MAX;
 use crate::plan::Abort;
-use crate::read::company::CompanyState;
-use crate::read::{self, company};
+use crate::read;
+use crate::read::company::{self, CompanyState};
 use crate::record::{LifeCycleEvent, RootSignature, Selection, ServiceCert, ServiceHolder, Withdrawal};
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::{META_ROOT_SIGNATURES, META_SIGNATURES_REMOVED, key};
+use crate::tables::apps::SERVICE_CERTS;
+use crate::tables::roots::{EXPIRED_SIGNATURES, REVOKED_SIGNATURES, ROOT_SIGNATURES, SIGNATURES_REMOVED};
 
 pub(super) fn set(change_set: &mut ChangeSet<'_>, signature: Option<&RootSignature>) -> Result<(), Abort> {
     let mut all = company::on_record(change_set.view)?;
@@ -29,10 +29,10 @@ pub(super) fn set(change_set: &mut ChangeSet<'_>, signature: Option<&RootSignatu
         None => {
             all.remove(|_| true, change_set.at);
             let epoch = Epoch { revision: change_set.next_revision(), ..change_set.cluster.epoch };
-            change_set.put(Table::Meta, META_SIGNATURES_REMOVED.to_vec(), &epoch);
+            change_set.put(SIGNATURES_REMOVED, &epoch);
         }
     }
-    change_set.put(Table::Meta, META_ROOT_SIGNATURES.to_vec(), &all);
+    change_set.put(ROOT_SIGNATURES, &all);
     publish(change_set)
 }
 
@@ -60,7 +60,7 @@ pub(super) fn recover(
         all.remove(|known| known.id() == id && !is_outdated, change_set.at);
     }
     revoke_for_nodes(change_set, signature)?;
-    change_set.put(Table::Meta, META_ROOT_SIGNATURES.to_vec(), &all);
+    change_set.put(ROOT_SIGNATURES, &all);
     publish(change_set)
 }
 
@@ -76,7 +76,7 @@ pub(super) fn recover_removal(change_set: &mut ChangeSet<'_>, epoch: Epoch) -> R
         return Ok(());
     }
     all.remove(|known| earlier.contains(&known.id()), change_set.at);
-    change_set.put(Table::Meta, META_ROOT_SIGNATURES.to_vec(), &all);
+    change_set.put(ROOT_SIGNATURES, &all);
     publish(change_set)
 }
 
@@ -91,8 +91,8 @@ pub(super) fn recover_revocation(
         return Ok(());
     }
     match is_revoked {
-        true => change_set.mark(Table::Meta, key::revoked_signature(id)),
-        false => change_set.delete(Table::Meta, key::revoked_signature(id)),
+        true => change_set.mark(REVOKED_SIGNATURES.at(id)),
+        false => change_set.delete(REVOKED_SIGNATURES.at(id)),
     }
     publish(change_set)
 }
@@ -108,8 +108,8 @@ pub(super) fn expire(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<()
     let changed = company::unnoticed_expiries(view, at)?;
     for (id, has_expired) in &changed {
         match has_expired {
-            true => change_set.mark(Table::Meta, key::expired_signature(id)),
-            false => change_set.delete(Table::Meta, key::expired_signature(id)),
+            true => change_set.mark(EXPIRED_SIGNATURES.at(id)),
+            false => change_set.delete(EXPIRED_SIGNATURES.at(id)),
         }
     }
     let is_presented = company::company(view, at)?.is_some_and(|company| company.is_presented());
@@ -164,7 +164,7 @@ fn publish(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
         let is_by_hand = matches!(cert.holder, ServiceHolder::Manual { .. }) && cert.replaced_by.is_none();
         if is_by_hand && ends < cert.not_after.min(is.signature.not_after) {
             let record = ServiceCert { renewal_requested_at: Some(at), ..cert };
-            change_set.put(Table::Meta, key::service_cert(&record.cert), &record);
+            change_set.put(SERVICE_CERTS.at(record.cert), &record);
         }
     }
     Ok(())

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use certus_pki::{CertId, Grant, NodeId, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
 
 use super::{allowance, rules};
-use crate::decide::block::hand_over;
+use crate::decide::block::{self, hand_over};
 use crate::decide::incident::{self, Confirmation};
-use crate::decide::{ChangeSet, block, checklist, manager, withdraw, withdrawal_rows};
+use crate::decide::{ChangeSet, checklist, manager, withdraw, withdrawal_rows};
 use crate::plan::{Abort, existing_account, require_grant};
 use crate::read::{self, Credential, each_change};
 use crate::record::{
@@ -15,8 +15,10 @@ use crate::record::{
     RevokedHolders, ServiceEvent, ServiceHolder, Suspendable, TokenSubject,
 };
 use crate::refusal::Refusal;
-use crate::store::{StoreError, Table, View};
-use crate::tables::key;
+use crate::store::{StoreError, View};
+use crate::tables::apps::SUSPENDED_ACCOUNTS;
+use crate::tables::managers::COMPROMISES;
+use crate::tables::nodes::NODES;
 
 /// Completes the removal of a compromised manager, or reports one that was removed by plan or is lost with a restore.
 pub(super) fn manager(
@@ -56,14 +58,10 @@ pub(super) fn manager(
         change_set.revoke(other, Reason::PrivilegeWithdrawn);
         // After two forged renewals, the reporter's own certificate would renew no more.
         if other.cert == reporter.newest && own.iter().any(|own| own.cert == *cert) {
-            change_set.put(
-                Table::Nodes,
-                key::node(by),
-                &NodeRecord { newest: *cert, previous: None, ..reporter.clone() },
-            );
+            change_set.put(NODES.at(by), &NodeRecord { newest: *cert, previous: None, ..reporter.clone() });
         }
     }
-    change_set.put(Table::Meta, key::compromise(node), &Compromise { is_complete: true, ..compromise });
+    change_set.put(COMPROMISES.at(node), &Compromise { is_complete: true, ..compromise });
     change_set.change_life_cycle(|state| state.salts.push(salt));
     Ok(())
 }
@@ -389,7 +387,7 @@ impl Traces {
 /// Confirms one account, whichever incidents have suspended it.
 pub(super) fn confirm_account(change_set: &mut ChangeSet<'_>, account: AccountId) -> Result<(), Abort> {
     existing_account(change_set.view, &account)?;
-    change_set.delete(Table::Meta, key::suspended(&account));
+    change_set.delete(SUSPENDED_ACCOUNTS.at(&account));
     incident::confirm_named(change_set, Credential::Account(account))
 }
 
@@ -415,7 +413,7 @@ pub(super) fn confirm(change_set: &mut ChangeSet<'_>, confirmation: &Confirmatio
             && read::suspended_since(change_set.view, &account.id)?.is_some()
             && confirmation.frees(change_set, Credential::Account(account.id))?
         {
-            change_set.delete(Table::Meta, key::suspended(&account.id));
+            change_set.delete(SUSPENDED_ACCOUNTS.at(&account.id));
         }
     }
     Ok(())

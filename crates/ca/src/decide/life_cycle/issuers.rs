@@ -8,8 +8,7 @@ use crate::plan::{Abort, require_grant};
 use crate::read::{self, IssuerPurpose, IssuerState, IssuerView};
 use crate::record::{SharedKey, Since};
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::issuers::{ABANDONED_ISSUERS, LISTING_ISSUERS, SHARED_KEYS, UNRECORDED_DISTRUSTED};
 
 /// Records the key of an issuer. `beside` shows that the root data key has not changed since it sealed a key for nodes.
 pub(super) fn share_key(
@@ -31,7 +30,7 @@ pub(super) fn share_key(
         let allowed = format!("1 to {ROOT_KEY_SEALED_MAX} bytes");
         return Err(Refusal::out_of_bounds("sealed key", allowed, sealed.len()).into());
     }
-    change_set.put(Table::Meta, key::shared_key(key_hash), &SharedKey { sealed: sealed.to_vec() });
+    change_set.put(SHARED_KEYS.at(key_hash), &SharedKey { sealed: sealed.to_vec() });
     Ok(())
 }
 
@@ -44,7 +43,7 @@ pub(super) fn distrust(
     require_grant(change_set.view, by, Grant::Admin)?;
     let lost = read::lost_issuers(change_set.view, change_set.at)?;
     if let Some((_, issuer)) = lost.iter().find(|(_, issuer)| issuer.key_hash == *key_hash) {
-        change_set.put(Table::Meta, key::unrecorded_distrusted(key_hash), issuer);
+        change_set.put(UNRECORDED_DISTRUSTED.at(key_hash), issuer);
         change_set.change(Change::IssuerRemoved(*key_hash));
         return Ok(());
     }
@@ -78,7 +77,7 @@ pub(super) fn abandon(
     signs_lists: bool,
     by: &SpiffeId,
 ) -> Result<(), Abort> {
-    let is_abandoned = change_set.view.get(Table::Meta, &key::abandoned_issuer(key_hash))?.is_some();
+    let is_abandoned = ABANDONED_ISSUERS.at(key_hash).exists(change_set.view)?;
     if is_abandoned {
         change_set.require_manager(by)?;
         find_issuer(change_set, key_hash, |issuer| {
@@ -86,12 +85,12 @@ pub(super) fn abandon(
         })?;
     } else {
         own_issuer(change_set, key_hash, by)?;
-        change_set.put(Table::Meta, key::abandoned_issuer(key_hash), &Since { at: change_set.at });
+        change_set.put(ABANDONED_ISSUERS.at(key_hash), &Since { at: change_set.at });
     }
     if signs_lists {
-        change_set.put(Table::Meta, key::listing_issuer(key_hash), &Since { at: change_set.at });
+        change_set.put(LISTING_ISSUERS.at(key_hash), &Since { at: change_set.at });
     } else if is_abandoned {
-        change_set.delete(Table::Meta, key::listing_issuer(key_hash));
+        change_set.delete(LISTING_ISSUERS.at(key_hash));
     }
     change_set.wake_watchers();
     Ok(())

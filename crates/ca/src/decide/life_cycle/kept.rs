@@ -8,12 +8,11 @@ use certus_pki::{
 
 use crate::decide::{ChangeSet, checklist, journal, withdraw};
 use crate::plan::{self, Abort, require_grant};
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::{AdoptedCert, Cause, CertRecord, IssueReason, JournalEntry, NodeRecord, Withdrawal};
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::adopted::ADOPTED_CERTS;
+use crate::tables::issuers::{ABANDONED_ISSUERS, UNRECORDED_DISTRUSTED};
 
 /// Adds a worker's report to the journal, so that it outlasts the worker, this manager and another restore.
 pub(super) fn record_report(
@@ -87,7 +86,7 @@ pub(super) fn distrust(change_set: &mut ChangeSet<'_>, distrusted: &[IssuerRef])
         .iter()
         .filter(|issuer| is_named(issuer) && !issuer.was_shared && issuer.state != read::IssuerState::Signing)
     {
-        if change_set.view.get(Table::Meta, &key::abandoned_issuer(&issuer.key_hash))?.is_none() {
+        if !ABANDONED_ISSUERS.at(issuer.key_hash).exists(change_set.view)? {
             members.extend(issuer.member);
         } else if issuer.purpose == read::IssuerPurpose::Nodes {
             moved.extend(issuer.member);
@@ -104,7 +103,7 @@ pub(super) fn distrust(change_set: &mut ChangeSet<'_>, distrusted: &[IssuerRef])
     let unrecorded =
         Vec::from_iter(kept.distrusted.iter().filter(|issuer| !ended.contains(&issuer.key_hash)));
     for &issuer in &unrecorded {
-        change_set.put(Table::Meta, key::unrecorded_distrusted(&issuer.key_hash), issuer);
+        change_set.put(UNRECORDED_DISTRUSTED.at(issuer.key_hash), issuer);
         change_set.change(Change::IssuerRemoved(issuer.key_hash));
     }
     Ok(!unrecorded.is_empty())
@@ -160,7 +159,7 @@ pub(super) fn revoke(
                 not_after: record.not_after,
             });
             let record = AdoptedCert { revoked: Some((change_set.at, reason)), ..record };
-            change_set.put(Table::Meta, key::adopted_cert(&cert), &record);
+            change_set.put(ADOPTED_CERTS.at(cert), &record);
         } else {
             // Nodes take the time of the newest revocation for the cluster's time, so a report must not choose it.
             change_set.put_revocation(Revocation { at: change_set.at, ..revocation });

@@ -10,20 +10,20 @@ use self::credentials::{account, admission_rule, token, workload_rule};
 use super::misuse::{ids_of, undo_changes};
 use super::{company, kept, restored, selected, terms};
 use crate::command::Settings;
-use crate::decide::block::hand_over;
 use crate::decide::block::user_names::{Unproven, add_sources};
-use crate::decide::{ChangeSet, adopt, block, checklist, journal, root_rotation, withdraw};
+use crate::decide::block::{self, hand_over};
+use crate::decide::{ChangeSet, adopt, checklist, journal, root_rotation, withdraw};
 use crate::plan::Abort;
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::meta::ClusterConstants;
 use crate::record::{
     AddressClaims, Block, BlockTarget, CertRecord, IssueReason, JournalEntry, NameSource, NodeRecord,
     NodeState, Policy, RevokedHolders, TokenRecord, Withdrawal,
 };
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::{META_CONSTANTS, META_POLICY, key};
+use crate::tables::cluster::CONSTANTS;
+use crate::tables::nodes::NODES;
+use crate::tables::settings::POLICY;
 
 const REASON: Reason = Reason::PrivilegeWithdrawn;
 
@@ -317,7 +317,7 @@ fn lower_grant(
 ) -> Result<(), Abort> {
     undo_changes(change_set, [node], grant, lost_at..=change_set.at)?;
     let Some(record) = active(change_set, node)?.filter(|record| record.grant > grant) else { return Ok(()) };
-    change_set.put(Table::Nodes, key::node(node), &NodeRecord { grant, ..record });
+    change_set.put(NODES.at(node), &NodeRecord { grant, ..record });
     withdraw::tokens_above(change_set, node, grant)
 }
 
@@ -331,7 +331,7 @@ fn settings(
     if leaves < before.settings.leaf_lifetime {
         let settings = Settings { leaf_lifetime: leaves, ..before.settings };
         let constants = ClusterConstants { name: before.name, settings, founded_at: before.founded_at };
-        change_set.put(Table::Meta, META_CONSTANTS.to_vec(), &constants);
+        change_set.put(CONSTANTS, &constants);
         change_set.cluster.settings = settings;
         change_set.change_life_cycle(|state| state.longest_lifetime = longest);
     }
@@ -342,7 +342,7 @@ fn settings(
     }
     let policy = read::policy(change_set.view)?;
     if recover_within < policy.recover_within {
-        change_set.put(Table::Meta, META_POLICY.to_vec(), &Policy { recover_within, ..policy });
+        change_set.put(POLICY, &Policy { recover_within, ..policy });
     }
     Ok(())
 }

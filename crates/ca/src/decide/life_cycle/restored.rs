@@ -9,15 +9,18 @@ use certus_pki::{
 use crate::command::UnrecordedCert;
 use crate::decide::{ChangeSet, admit, block, checklist, genesis, incident, journal, restore, withdraw};
 use crate::plan::{self, Abort, VerifiedUnrecorded, require_grant};
-use crate::read::replay;
-use crate::read::{self, AnyToken};
+use crate::read::{self, AnyToken, replay};
 use crate::record::{
     Admission, Allowance, BlockTarget, CertOrigin, CertRecord, Hold, IssueReason, LastCommitted, NodeRecord,
     NodeState, Receipt, Restore, ServiceAccount, Terms, TokenRecord, Withdrawal, Witness,
 };
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::{META_WEBHOOK, key};
+use crate::tables::Slash;
+use crate::tables::apps::REVOKED_SERVICE_KEYS;
+use crate::tables::journal::{LAST_COMMITTED, RECEIPTS, RESTORES, RETURNED};
+use crate::tables::rules::{ADMISSIONS, ADMITTED_UNTIL};
+use crate::tables::settings::WEBHOOK;
+use crate::tables::tokens::TERMS;
 
 /// Makes a certificate the newest one of its node. An issuer that is not on record has no manager, so it retires.
 pub(super) fn record_chain(
@@ -65,7 +68,7 @@ pub(super) fn record_chain(
     // A node that a rule has admitted still needs a token to renew.
     let mut admission = read::admission(change_set.view, &identity)?;
     if let Some(receipt) = read::journal::recorded_receipt(change_set.view, &identity, &cert)? {
-        change_set.delete(Table::Meta, key::receipt(&identity, &cert));
+        change_set.delete(RECEIPTS.at((Slash(&identity), cert)));
         match receipt.origin {
             CertOrigin::Rule(own) => (admission, admitted_by) = (Some(own), None),
             CertOrigin::Token { admitted_at: at, token } => {
@@ -102,12 +105,8 @@ pub(super) fn record_chain(
     admit::issue(change_set, &record, &node);
     confirm_admin(change_set, &node)?;
     if let Some(admission) = admission {
-        change_set.put(
-            Table::Meta,
-            key::admission(&node.identity),
-            &Admission { is_released: false, ..admission },
-        );
-        change_set.mark(Table::Meta, key::admitted_until(record.not_after, &node.identity));
+        change_set.put(ADMISSIONS.at(&node.identity), &Admission { is_released: false, ..admission });
+        change_set.mark(ADMITTED_UNTIL.at((record.not_after, &node.identity)));
     }
     Ok(())
 }
@@ -127,7 +126,7 @@ fn record_token(change_set: &mut ChangeSet<'_>, token: TokenRecord, terms: Terms
         None => {
             let closed = TokenRecord { revoked_at: token.revoked_at.or(Some(change_set.at)), ..token };
             change_set.put_token(&closed);
-            change_set.put(Table::Meta, key::terms(&id), &of_receipt.terms);
+            change_set.put(TERMS.at(&id), &of_receipt.terms);
             (AnyToken::Node(closed), of_receipt)
         }
     };
@@ -184,11 +183,11 @@ pub(super) fn record_witness(
             .or(has_lost_right.then_some(Reason::PrivilegeWithdrawn))
         {
             Some(reason) => change_set.put_revocation(Revocation { cert, at, reason, not_after }),
-            None => change_set.put(Table::Meta, key::receipt(&node, &cert), receipt),
+            None => change_set.put(RECEIPTS.at((Slash(&node), cert)), receipt),
         }
     }
     if let Some((witness, restore)) = witness.zip(read::journal::last_restore(view)?) {
-        change_set.mark(Table::Meta, key::returned(restore.generation, &witness.node));
+        change_set.mark(RETURNED.at((restore.generation, &witness.node)));
         put_restore(change_set, &Restore { witnesses: restore.witnesses_with(witness), ..restore });
     }
     Ok(())
@@ -265,7 +264,7 @@ pub(super) fn begin_drill(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Resu
     if let Some(restore) = read::journal::last_restore(change_set.view)? {
         put_restore(change_set, &Restore { is_drill: true, ..restore });
     }
-    change_set.delete(Table::Meta, META_WEBHOOK.to_vec());
+    change_set.delete(WEBHOOK);
     Ok(())
 }
 
@@ -278,18 +277,14 @@ pub(super) fn mark_unconfirmed(
     change_set.require_manager(by)?;
     if let Some(restore) = read::journal::last_restore(change_set.view)? {
         let committed = Epoch { revision: after.min(restore.from.revision), ..restore.from };
-        change_set.put(
-            Table::Meta,
-            key::last_committed(restore.generation),
-            &LastCommitted { epoch: committed },
-        );
+        change_set.put(LAST_COMMITTED.at(restore.generation), &LastCommitted { epoch: committed });
         put_restore(change_set, &Restore { data_at: restore.data_at.min(since), ..restore });
     }
     Ok(())
 }
 
 pub(super) fn put_restore(change_set: &mut ChangeSet<'_>, restore: &Restore) {
-    change_set.put(Table::Meta, key::restore(restore.generation), restore);
+    change_set.put(RESTORES.at(restore.generation), restore);
 }
 
 /// Revokes a certificate of any kind that is not on record.
@@ -315,7 +310,7 @@ pub(super) fn revoke_chain(
         None => change_set.put_revocation(Revocation { cert, at: change_set.at, reason, not_after }),
     }
     if reason == Reason::KeyCompromise {
-        change_set.put(Table::Meta, key::service_revoked_key(&key_hash), &cert);
+        change_set.put(REVOKED_SERVICE_KEYS.at(key_hash), &cert);
     }
     withdraw::stolen_keys(change_set, &[key_hash], reason, &[])
 }

@@ -1,14 +1,12 @@
 //! Sets, removes and confirms admission rules, and records the certificates that they give.
 
-use std::ops::Bound::{Excluded, Included};
-
 use certus_pki::defaults::LEAF_LIFETIME_MIN;
 use certus_pki::{Change, Directive, Grant, NodeId, Reason, Role, SpiffeId, UnixTime};
 
 use crate::command::{Reply, RuleRequest};
-use crate::decide::block::hand_over;
+use crate::decide::block::{self, hand_over};
 use crate::decide::incident::{self, Confirmation};
-use crate::decide::{ChangeSet, admit, block, withdraw};
+use crate::decide::{ChangeSet, admit, withdraw};
 use crate::limits::{ADMISSION_RULES_MAX, TOKEN_REMEMBERED};
 use crate::plan::{self, Abort, ByRule, Former, NewByRule, require_grant, window_is_over};
 use crate::read::{self, Credential};
@@ -17,8 +15,8 @@ use crate::record::{
     NodeState, Receipt, RuleRecord, TokenRecord, UsedToken,
 };
 use crate::refusal::{Refusal, RuleRefusal};
-use crate::store::Table;
-use crate::tables::{META_USED_TOKEN, key};
+use crate::tables::nodes::NODES;
+use crate::tables::rules::{ADMISSION_RULES, ADMISSIONS, ADMITTED_UNTIL, USED_TOKENS};
 
 /// The expired tokens that each admission and each deletion of a node removes. More than one, because renewals add rows.
 const TOKENS_DELETED_AT_ONCE: usize = 8;
@@ -85,7 +83,7 @@ pub(super) fn set(
     nodes.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
     for node in nodes.into_iter().filter(|node| node.grant > rule.grant) {
         withdraw::tokens_above(change_set, &node.identity, rule.grant)?;
-        change_set.put(Table::Nodes, key::node(&node.identity), &NodeRecord { grant: rule.grant, ..node });
+        change_set.put(NODES.at(&node.identity), &NodeRecord { grant: rule.grant, ..node });
     }
     block::addresses::outdate_logins(change_set, rule)?;
     block::user_names::keep_scopes(change_set)
@@ -148,7 +146,7 @@ pub(super) fn delete(change_set: &mut ChangeSet<'_>, name: &NodeId) -> Result<()
     if read::admission_rule(change_set.view, name)?.is_some_and(|record| record.rule.has_all_user_names()) {
         block::addresses::outdate(change_set, |admission| Ok(admission.rule.as_ref() == Some(name)))?;
     }
-    change_set.delete(Table::Meta, key::admission_rule(&AdmissionRule::id_of(name)));
+    change_set.delete(ADMISSION_RULES.at(AdmissionRule::id_of(name)));
     incident::forget(change_set, credential(name))
 }
 
@@ -225,21 +223,14 @@ pub(super) fn admit(
         change_set.put_token(&TokenRecord { used: consent.used + 1, ..consent });
     }
     for (former_id, consent) in released {
-        change_set.put(
-            Table::Meta,
-            key::admission(&former_id),
-            &Admission { is_released: true, ..admission.clone() },
-        );
+        change_set.put(ADMISSIONS.at(&former_id), &Admission { is_released: true, ..admission.clone() });
         change_set.put_token(&TokenRecord { used: consent.used + 1, ..consent });
     }
     admit::issue(change_set, &record, &node);
-    change_set.put(Table::Meta, key::admission(&node.identity), &admission);
-    change_set.mark(Table::Meta, key::admitted_until(record.not_after, &node.identity));
-    change_set.put(
-        Table::Meta,
-        key::used_token(request.token_expires_at, &request.token),
-        &UsedToken { cert: record.cert },
-    );
+    change_set.put(ADMISSIONS.at(&node.identity), &admission);
+    change_set.mark(ADMITTED_UNTIL.at((record.not_after, &node.identity)));
+    change_set
+        .put(USED_TOKENS.at((request.token_expires_at, request.token)), &UsedToken { cert: record.cert });
     delete_expired_tokens(change_set)?;
     let by = request.from.map(|_| node.identity);
     change_set.audit(by, Event::LifeCycle(admission_event(request, Some(record.cert.serial))), None);
@@ -250,11 +241,7 @@ pub(super) fn admit(
 pub(super) fn end_release(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Result<(), Abort> {
     if let Some(admission) = read::admission(change_set.view, &record.identity)? {
         withdraw::origin(change_set, record)?;
-        change_set.put(
-            Table::Meta,
-            key::admission(&record.identity),
-            &Admission { is_released: false, ..admission },
-        );
+        change_set.put(ADMISSIONS.at(&record.identity), &Admission { is_released: false, ..admission });
     }
     Ok(())
 }
@@ -282,22 +269,14 @@ pub(in crate::decide) fn block_deleted(
         window_from: admitted_at,
         window_count: 1,
     };
-    change_set.put(Table::Nodes, key::node(identity), &record);
-    change_set.put(Table::Meta, key::admission(identity), &admission);
+    change_set.put(NODES.at(identity), &record);
+    change_set.put(ADMISSIONS.at(identity), &admission);
     Ok(record)
 }
 
 pub(super) fn delete_expired_tokens(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    let end = [META_USED_TOKEN, &key::time(change_set.at.minus(TOKEN_REMEMBERED))].concat();
-    for (row, _) in change_set.view.scan(
-        Table::Meta,
-        Included(META_USED_TOKEN),
-        Excluded(&end),
-        TOKENS_DELETED_AT_ONCE,
-    )? {
-        change_set.delete(Table::Meta, row);
-    }
-    Ok(())
+    let expired = USED_TOKENS.span().before(change_set.at.minus(TOKEN_REMEMBERED));
+    Ok(change_set.delete_first(&expired, TOKENS_DELETED_AT_ONCE)?)
 }
 
 pub(super) fn admission_event(request: &RuleRequest, serial: Option<certus_pki::Serial>) -> LifeCycleEvent {

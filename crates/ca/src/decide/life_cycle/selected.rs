@@ -5,15 +5,15 @@ use certus_pki::{CertId, Change, Directive, Feature, Reason, Role, SpiffeId, Tok
 use crate::decide::service::theft;
 use crate::decide::{ChangeSet, withdraw, withdrawal_rows};
 use crate::plan::{Abort, require_grant};
-use crate::read::replay;
-use crate::read::{self, AnyToken, Holder};
+use crate::read::{self, AnyToken, Holder, replay};
 use crate::record::{
     BlockTarget, CertOrigin, NodeRecord, NodeState, Receipt, RevokedHolders, Selection, ServiceAccount,
     ServiceCert, ServiceToken, TokenRecord,
 };
 use crate::refusal::{Refusal, ServiceRefusal};
-use crate::store::{StoreError, Table, View};
-use crate::tables::key;
+use crate::store::{StoreError, View};
+use crate::tables::apps::{ACCOUNTS, SERVICE_CERTS};
+use crate::tables::journal::REVOKED_HOLDERS;
 
 /// Revokes the selected holders, and returns the number of revoked certificates. The token or account ends
 /// too: otherwise its holders would come back.
@@ -54,11 +54,7 @@ pub(super) fn revoke(
         Selection::Account(id) => {
             if let Some(account) = read::service_account(change_set.view, &id)? {
                 let deactivated_at = account.deactivated_at.or(Some(at));
-                change_set.put(
-                    Table::Meta,
-                    key::service_account(&id),
-                    &ServiceAccount { deactivated_at, ..account },
-                );
+                change_set.put(ACCOUNTS.at(&id), &ServiceAccount { deactivated_at, ..account });
             }
             withdraw::account_token(change_set, id, reason)?;
         }
@@ -120,7 +116,7 @@ pub(super) fn revoke_lost_holders(
     if replay::has(change_set.view, Feature::Journal)?
         && read::journal::last_restore(change_set.view)?.is_some()
     {
-        change_set.put(Table::Meta, key::revoked_holders(token), revoked);
+        change_set.put(REVOKED_HOLDERS.at(token), revoked);
     }
     withdraw::unrecorded_workers(
         change_set,
@@ -187,7 +183,7 @@ pub(super) fn renew(change_set: &mut ChangeSet<'_>, selection: Selection) -> Res
     }
     for cert in certs.into_iter().filter(|cert| cert.replaced_by.is_none()) {
         let record = ServiceCert { renewal_requested_at: Some(change_set.at), ..cert };
-        change_set.put(Table::Meta, key::service_cert(&record.cert), &record);
+        change_set.put(SERVICE_CERTS.at(record.cert), &record);
     }
     Ok(())
 }

@@ -8,17 +8,15 @@ use certus_pki::{
 use crate::command::{Settings, check_settings};
 use crate::decide::{ChangeSet, withdraw};
 use crate::plan::{Abort, check_company_names, require_grant};
-use crate::read::replay;
-use crate::read::{self, AnyToken};
+use crate::read::{self, AnyToken, replay};
 use crate::record::meta::ClusterConstants;
 use crate::record::{
     IpRange, ServiceHolder, ServiceToken, Since, Terms, TokenName, TokenOptions, TokenRecord, Webhook,
 };
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::{
-    META_BARE_IDS, META_CONSTANTS, META_ROLE_IN_SUBJECT, META_TERMS, META_WEBHOOK, decode, key, walk_meta,
-};
+use crate::tables::cluster::CONSTANTS;
+use crate::tables::settings::{BARE_IDS, ROLE_IN_SUBJECT, WEBHOOK};
+use crate::tables::tokens::{TERMS, TOKEN_OPTIONS};
 
 /// Replaces the terms and the names of a token. Without `ranges`, the token keeps its IP ranges.
 pub(super) fn set_terms(
@@ -179,12 +177,11 @@ pub(super) fn write_terms(
     }
     if let Some(ranges) = ranges {
         change_set.put(
-            Table::Meta,
-            key::token_options(id),
+            TOKEN_OPTIONS.at(id),
             &TokenOptions { ranges: ranges.to_vec(), ..read::token_options(change_set.view, id)? },
         );
     }
-    change_set.put(Table::Meta, key::terms(id), terms);
+    change_set.put(TERMS.at(id), terms);
     Ok(())
 }
 
@@ -204,7 +201,7 @@ pub(super) fn set_settings(
     let longest = change_set.cluster.longest_lifetime().max(settings.leaf_lifetime).max(of_operators);
     let name = change_set.cluster.name.clone();
     let founded_at = change_set.cluster.founded_at;
-    change_set.put(Table::Meta, META_CONSTANTS.to_vec(), &ClusterConstants { name, settings, founded_at });
+    change_set.put(CONSTANTS, &ClusterConstants { name, settings, founded_at });
     change_set.change_life_cycle(|state| {
         state.operator_lifetime = operator_lifetime;
         state.key_type = key_type;
@@ -222,14 +219,14 @@ pub(super) fn set_node_subject(
     require_grant(change_set.view, by, Grant::Admin)?;
     if read::uses(change_set.view, Feature::SafeDefaults)? {
         match has_role {
-            true => change_set.delete(Table::Meta, META_BARE_IDS.to_vec()),
-            false => change_set.put(Table::Meta, META_BARE_IDS.to_vec(), &Since { at: change_set.at }),
+            true => change_set.delete(BARE_IDS),
+            false => change_set.put(BARE_IDS, &Since { at: change_set.at }),
         }
     }
     if !has_role {
-        change_set.delete(Table::Meta, META_ROLE_IN_SUBJECT.to_vec());
+        change_set.delete(ROLE_IN_SUBJECT);
     } else if read::node_subject(change_set.view)? == NodeSubject::Id {
-        change_set.put(Table::Meta, META_ROLE_IN_SUBJECT.to_vec(), &Since { at: change_set.at });
+        change_set.put(ROLE_IN_SUBJECT, &Since { at: change_set.at });
     }
     Ok(())
 }
@@ -238,12 +235,11 @@ pub(super) fn set_node_subject(
 fn check_terms_fit(change_set: &ChangeSet<'_>, issuer_lifetime: Lifetime) -> Result<(), Abort> {
     let most = Lifetime::from_secs(issuer_lifetime.secs() / ISSUER_OVER_LEAF);
     let mut found = None;
-    walk_meta(change_set.view, META_TERMS, &[], |(row, value)| {
-        let lifetime =
-            decode::<Terms>(Table::Meta, &value)?.leaf_lifetime.filter(|lifetime| *lifetime > most);
-        found = lifetime.zip(row.last_chunk().map(|id| TokenId::from_bytes(*id)));
-        Ok(found.is_none())
-    })?;
+    for row in TERMS.span().rows(change_set.view) {
+        let (row, terms) = row?;
+        let token = row.key.last_chunk().copied().map(TokenId::from_bytes);
+        found = found.or(terms.leaf_lifetime.filter(|lifetime| *lifetime > most).zip(token));
+    }
     let Some((lifetime, token)) = found else { return Ok(()) };
     let allowed = format!(
         "at most {most} with these intermediate CAs: certus token set {token} --leaf-lifetime default"
@@ -289,9 +285,9 @@ pub(super) fn set_webhook(
     match sealed {
         Some(sealed) => {
             let webhook = Webhook { sealed: sealed.to_vec(), set_at: change_set.at, by: by.clone() };
-            change_set.put(Table::Meta, META_WEBHOOK.to_vec(), &webhook);
+            change_set.put(WEBHOOK, &webhook);
         }
-        None => change_set.delete(Table::Meta, META_WEBHOOK.to_vec()),
+        None => change_set.delete(WEBHOOK),
     }
     Ok(())
 }

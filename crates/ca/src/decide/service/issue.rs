@@ -10,12 +10,15 @@ use crate::decide::ChangeSet;
 use crate::decide::admit::{self, check_signer_outlives, parse_certificate};
 use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{self, Abort, Counted, PlannedService};
-use crate::read;
-use crate::read::replay;
-use crate::record::{ChainRoot, ServiceCert, ServiceHolder, Since};
+use crate::read::{self, replay};
+use crate::record::{ChainRoot, ServiceCert, ServiceHolder, Until};
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::Slash;
+use crate::tables::apps::{
+    ACCOUNTS, CHAIN_ROOTS, DEPENDENTS, DEPENDENTS_COUNTS, ORDERS, SERVICE_CERTS, SERVICE_CERTS_BY_EXPIRY,
+    SERVICE_NAMES, SUCCESSORS,
+};
+use crate::tables::issuers::SIGNED_UNTIL;
 
 pub(super) fn issue(
     change_set: &mut ChangeSet<'_>,
@@ -59,10 +62,10 @@ pub(super) fn issue(
         replaced_by: None,
         revoked: None,
     };
-    change_set.put(Table::Meta, key::service_cert(&cert), &record);
-    change_set.mark(Table::Meta, key::service_expiry(not_after, &cert));
+    change_set.put(SERVICE_CERTS.at(cert), &record);
+    change_set.mark(SERVICE_CERTS_BY_EXPIRY.at((not_after, cert)));
     for name in record.all_names() {
-        change_set.put(Table::Meta, key::service_name(&name), &cert);
+        change_set.put(SERVICE_NAMES.at(&name), &cert);
     }
     put_rows_of_holder(change_set, &record, counted)?;
     audit(change_set, request.holder.requester().unwrap_or(by), issuance_event(request, Some(cert)));
@@ -123,22 +126,22 @@ fn put_rows_of_holder(
     let ServiceCert { cert, not_after, .. } = *record;
     match (counted, &record.holder) {
         (Counted::Account(account), ServiceHolder::Account { order, .. }) => {
-            change_set.put(Table::Meta, key::service_order(&account.id, order), &cert);
-            change_set.put(Table::Meta, key::service_account(&account.id), &*account);
+            change_set.put(ORDERS.at((&account.id, order)), &cert);
+            change_set.put(ACCOUNTS.at(&account.id), &*account);
         }
         (
             Counted::Worker(day),
             ServiceHolder::Program { node, .. } | ServiceHolder::Workload { node, .. },
         ) => {
-            change_set.mark(Table::Meta, [key::dependents(node), key::by_expiry(not_after, &cert)].concat());
-            change_set.put(Table::Meta, key::dependents_count(node), &day);
+            change_set.mark(DEPENDENTS.at((Slash(node), not_after, cert)));
+            change_set.put(DEPENDENTS_COUNTS.at(node), &day);
         }
         // The issuer must stay trusted, and keep a valid CRL, for that long after its manager is removed.
         (_, ServiceHolder::Manual { .. })
             if not_after > change_set.at.plus(change_set.cluster.longest_lifetime())
                 && read::signed_until(change_set.view, &cert.issuer)? < Some(not_after) =>
         {
-            change_set.put(Table::Meta, key::signed_until(&cert.issuer), &Since { at: not_after });
+            change_set.put(SIGNED_UNTIL.at(cert.issuer), &Until { at: not_after });
         }
         _ => {}
     }
@@ -147,7 +150,7 @@ fn put_rows_of_holder(
         && let Some(issuer) = read::issuer(change_set.view, &cert.issuer)?
         && let Some(root) = read::chain_root(change_set.view, &issuer.der, change_set.at)?
     {
-        change_set.put(Table::Meta, key::chain_root(&cert), &ChainRoot { root_id: root.key_id() });
+        change_set.put(CHAIN_ROOTS.at(cert), &ChainRoot { root_id: root.key_id() });
     }
     Ok(())
 }
@@ -168,14 +171,14 @@ fn mark_replaced(change_set: &mut ChangeSet<'_>, request: &ServiceRequest, by: C
     }
     let named = request.replaces.map(|id| read::service_cert(change_set.view, &id)).transpose()?.flatten();
     if let Some(named) = named.as_ref().filter(|_| replay::has_life_cycle(&change_set.cluster)) {
-        change_set.put(Table::Meta, key::service_successor(&named.cert), &by);
+        change_set.put(SUCCESSORS.at(named.cert), &by);
     }
     replaced.extend(named);
     replaced.retain(|record| record.holder.is_same(&request.holder));
     replaced.extend(series::append_to_token(change_set, request, by)?);
     for record in replaced {
         let record = ServiceCert { replaced_by: Some(by), ..record };
-        change_set.put(Table::Meta, key::service_cert(&record.cert), &record);
+        change_set.put(SERVICE_CERTS.at(record.cert), &record);
     }
     Ok(())
 }

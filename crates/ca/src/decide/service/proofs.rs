@@ -3,8 +3,6 @@
 //! A validation (`NameProof`) belongs to an account and a name, and is reused by later orders. An outcome belongs to
 //! one order, and is final.
 
-use std::ops::Bound;
-
 use certus_pki::defaults::{FAILED_PROOFS_MAX, PROOF_LIFETIME};
 use certus_pki::{Feature, Lifetime, San, SpiffeId};
 
@@ -13,14 +11,12 @@ use crate::command::{ProofOutcome, ServiceReply};
 use crate::decide::ChangeSet;
 use crate::limits::PROOF_ERROR_BYTES_MAX;
 use crate::plan::{Abort, charge, open_account};
-use crate::read;
-use crate::read::replay;
+use crate::read::{self, replay};
 use crate::record::{
     AccountId, AuthorizationId, AuthorizationOutcome, FailedProof, NameProof, OrderId, ServiceEvent,
 };
 use crate::refusal::{Refusal, ServiceRefusal};
-use crate::store::Table;
-use crate::tables::{META_AUTHORIZATION, key};
+use crate::tables::apps::{ACCOUNTS, AUTHORIZATIONS, PROOFS, PROVEN_BY};
 
 /// Older failures are forgotten: the owner has read them, or has given up.
 const FAILURES_KEPT: Lifetime = Lifetime::from_hours(1);
@@ -61,19 +57,19 @@ pub(super) fn record_authorization(
     }
     update_proof(change_set, &id.account, id.order, &id.name, &ProofOutcome::of(outcome, change_set.at))?;
     forget_old_outcomes(change_set)?;
-    let proven_by = key::proven_by(&id.account, &id.name);
+    let proven_by = PROVEN_BY.at((id.account, &id.name));
     match outcome {
-        AuthorizationOutcome::Proven { .. } => change_set.put(Table::Meta, proven_by, id),
+        AuthorizationOutcome::Proven { .. } => change_set.put(proven_by, id),
         AuthorizationOutcome::Failed { .. } => {}
         // This ends the name's validation, and the authorization that it came from.
         AuthorizationOutcome::Deactivated => {
             if let Some(origin) = read::proven_by(change_set.view, &id.account, &id.name)? {
-                change_set.put(Table::Meta, key::authorization(&origin), outcome);
-                change_set.delete(Table::Meta, proven_by);
+                change_set.put(AUTHORIZATIONS.at(&origin), outcome);
+                change_set.delete(proven_by);
             }
         }
     }
-    change_set.put(Table::Meta, key::authorization(id), outcome);
+    change_set.put(AUTHORIZATIONS.at(id), outcome);
     audit(change_set, by, authorization_event(id, outcome));
     Ok(ServiceReply::ProofRecorded)
 }
@@ -87,13 +83,8 @@ pub(super) fn authorization_event(id: &AuthorizationId, outcome: &AuthorizationO
 }
 
 fn forget_old_outcomes(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    let to = [META_AUTHORIZATION, &key::time(change_set.at.minus(PROOF_LIFETIME))].concat();
-    let from = Bound::Included(META_AUTHORIZATION);
-    let to = Bound::Excluded(&to[..]);
-    for (row, _) in change_set.view.scan(Table::Meta, from, to, FORGOTTEN_AT_ONCE)? {
-        change_set.delete(Table::Meta, row);
-    }
-    Ok(())
+    let expired = AUTHORIZATIONS.span().before(change_set.at.minus(PROOF_LIFETIME));
+    Ok(change_set.delete_first(&expired, FORGOTTEN_AT_ONCE)?)
 }
 
 fn update_proof(
@@ -128,7 +119,7 @@ fn update_proof(
             proof.failures.push(FailedProof { order, at: change_set.at, why: why.clone() });
         }
     }
-    change_set.put(Table::Meta, key::service_account(account), &record);
-    change_set.put(Table::Meta, key::service_proof(account, name), &proof);
+    change_set.put(ACCOUNTS.at(account), &record);
+    change_set.put(PROOFS.at((account, name)), &proof);
     Ok(())
 }

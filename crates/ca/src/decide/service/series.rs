@@ -6,11 +6,9 @@ use certus_pki::{CertId, Feature};
 use crate::command::ServiceRequest;
 use crate::decide::ChangeSet;
 use crate::plan::Abort;
-use crate::read::replay;
-use crate::read::{self, series_key};
+use crate::read::{self, replay, series_key};
 use crate::record::ServiceCert;
-use crate::store::Table;
-use crate::tables::get;
+use crate::tables::apps::SERIES;
 
 /// Makes `cert` the last of its series, and returns the one before.
 pub(super) fn append(
@@ -18,11 +16,8 @@ pub(super) fn append(
     request: &ServiceRequest,
     cert: CertId,
 ) -> Result<Option<ServiceCert>, Abort> {
-    change_set.put(
-        Table::Meta,
-        series_key(&request.holder, &request.names, request.public_key.key_type()),
-        &cert,
-    );
+    change_set
+        .put(SERIES.at(series_key(&request.holder, &request.names, request.public_key.key_type())), &cert);
     Ok(read::last_of_series(change_set.view, request)?)
 }
 
@@ -40,9 +35,9 @@ pub(super) fn append_to_token(
     {
         return Ok(None);
     }
-    let row = read::token_series_key(&account.token, request);
-    let last = get::<CertId>(view, Table::Meta, &row)?;
-    change_set.put(Table::Meta, row, &cert);
+    let row = SERIES.at(read::token_series_key(&account.token, request));
+    let last = row.get(view)?;
+    change_set.put(row, &cert);
     match last {
         Some(last) if read::last_of_series(view, request)?.is_none() => Ok(read::service_cert(view, &last)?),
         _ => Ok(None),

@@ -12,8 +12,7 @@ use crate::plan::{Abort, require_grant};
 use crate::read::{self, Credential};
 use crate::record::{CertOrigin, ServiceEvent, ServiceHolder, WorkloadRule};
 use crate::refusal::{Refusal, ServiceRefusal};
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::apps::WORKLOAD_RULES;
 
 pub(super) fn allow(
     change_set: &mut ChangeSet<'_>,
@@ -54,7 +53,7 @@ pub(super) fn allow(
             allowed_at: change_set.at,
             suspended_at: None,
         };
-        change_set.put(Table::Meta, key::workload_rule(&rule.id()), &rule);
+        change_set.put(WORKLOAD_RULES.at(rule.id()), &rule);
         incident::forget(change_set, Credential::Rule(rule.id()))?;
     }
     audit(
@@ -76,11 +75,7 @@ pub(in crate::decide) fn confirm(
             && rule.allowed_at < confirmation.since
             && confirmation.frees(change_set, Credential::Rule(rule.id()))?
         {
-            change_set.put(
-                Table::Meta,
-                key::workload_rule(&rule.id()),
-                &WorkloadRule { suspended_at: None, ..rule },
-            );
+            change_set.put(WORKLOAD_RULES.at(rule.id()), &WorkloadRule { suspended_at: None, ..rule });
         }
     }
     change_set.wake_watchers();
@@ -121,7 +116,7 @@ pub(in crate::decide) fn remove(
     let (removed, left): (Vec<_>, Vec<_>) =
         rules.into_iter().partition(|rule| nodes.is_empty() || nodes.contains(&rule.nodes));
     for rule in removed {
-        change_set.delete(Table::Meta, key::workload_rule(&rule.id()));
+        change_set.delete(WORKLOAD_RULES.at(rule.id()));
         incident::forget(change_set, Credential::Rule(rule.id()))?;
     }
     for cert in read::live_service_certs(change_set.view, change_set.at)? {

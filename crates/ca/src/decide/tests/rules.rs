@@ -6,7 +6,7 @@ use std::ops::Bound::Unbounded;
 use certus_pki::{CertId, Feature, Grant, Lifetime, Role, Serial, Sha256, Signer, SpiffeId, defaults};
 
 use crate::store::{Table, View};
-use crate::tables::{META_ADMISSION, META_ADMITTED_UNTIL, META_REVOKED_POD, META_USED_TOKEN};
+
 use crate::tests::{World, id, identity, key, manager, operator, worker};
 use crate::{
     AdmissionRule, Command, CreateToken, IssueDecision, Issued, LifeCycleCommand, Presence, Refusal,
@@ -374,7 +374,7 @@ fn short_jobs_leave_no_rows() {
         let all = |table| world.store.scan(table, Unbounded, Unbounded, usize::MAX).unwrap();
         let meta = all(Table::Meta);
         let count = |prefix| meta.iter().filter(|(row, _)| row.starts_with(prefix)).count();
-        let prefixes = [META_ADMISSION, META_ADMITTED_UNTIL, META_REVOKED_POD, META_USED_TOKEN];
+        let prefixes = ["admission/", "admitted until/", "revoked pod/", "used token/"].map(str::as_bytes);
         (all(Table::Nodes).len(), all(Table::Due).len(), prefixes.map(count))
     };
     let before = rows(&world);

@@ -4,11 +4,12 @@ use certus_pki::{Certificate, Change, Sha256};
 
 use crate::decide::ChangeSet;
 use crate::plan::Abort;
-use crate::read::replay;
-use crate::read::{self, IssuerPurpose, IssuerView};
+use crate::read::{self, IssuerPurpose, IssuerView, replay};
 use crate::record::{IssuerCert, IssuerEnd, IssuerRecord, ServiceIssuer, SharedKey};
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::Slash;
+use crate::tables::issuers::{
+    ISSUER_CERTS, ISSUER_ENDS, ISSUERS, LOST_ISSUERS, SERVICE_ISSUERS, SHARED_KEYS,
+};
 
 /// Distrusts the issuers of both purposes that match and that were not ended yet. Returns their keys.
 pub(in crate::decide) fn issuers(
@@ -36,35 +37,27 @@ pub(in crate::decide) fn issuer(
         IssuerPurpose::Nodes => {
             if let Some(record) = read::issuer(change_set.view, &key_hash)? {
                 change_set.change(Change::IssuerRemoved(key_hash));
-                change_set.put(
-                    Table::Issuers,
-                    key_hash.as_bytes().to_vec(),
-                    &IssuerRecord { active: false, ..record },
-                );
+                change_set.put(ISSUERS.at(key_hash), &IssuerRecord { active: false, ..record });
             }
         }
         IssuerPurpose::Services => {
             if let Some(record) = read::service_issuer(change_set.view, key_hash.key_id())? {
-                change_set.put(
-                    Table::Meta,
-                    key::service_issuer(&key_hash),
-                    &ServiceIssuer { active: false, ..record },
-                );
+                change_set.put(SERVICE_ISSUERS.at(key_hash), &ServiceIssuer { active: false, ..record });
                 // A new revision makes the managers sign new CRLs. Nodes do not know this issuer, and ignore the
                 // change.
                 change_set.change(Change::IssuerRemoved(key_hash));
             }
         }
     }
-    change_set.put(Table::Meta, key::issuer_end(&key_hash), &IssuerEnd { at: change_set.at, distrusted });
+    change_set.put(ISSUER_ENDS.at(key_hash), &IssuerEnd { at: change_set.at, distrusted });
     Ok(())
 }
 
 /// Records a certificate of an issuer, so that the root's CRL can list it when the issuer ends.
 pub(in crate::decide) fn remember_issuer_cert(change_set: &mut ChangeSet<'_>, certificate: &Certificate) {
     if replay::has_life_cycle(&change_set.cluster) {
-        let row = key::issuer_cert(&certificate.key_hash(), &certificate.serial);
-        change_set.put(Table::Meta, row, &IssuerCert::of(certificate));
+        let row = ISSUER_CERTS.at((Slash(certificate.key_hash()), certificate.serial));
+        change_set.put(row, &IssuerCert::of(certificate));
     }
 }
 
@@ -75,10 +68,10 @@ pub(in crate::decide) fn recover_issuer_certs(
     owner: &Sha256,
     certs: &[IssuerCert],
 ) -> Result<(), Abort> {
-    change_set.mark(Table::Meta, key::lost_issuer(owner, issuer));
+    change_set.mark(LOST_ISSUERS.at((owner, issuer)));
     let known = read::issuer_certs(change_set.view, issuer, change_set.at)?;
     for cert in certs.iter().filter(|cert| !known.contains(cert)) {
-        change_set.put(Table::Meta, key::issuer_cert(issuer, &cert.serial), cert);
+        change_set.put(ISSUER_CERTS.at((Slash(issuer), cert.serial)), cert);
     }
     Ok(())
 }
@@ -88,7 +81,7 @@ pub(in crate::decide) fn recover_issuer_certs(
 pub(in crate::decide) fn unshare_keys_for_nodes(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     for issuer in read::all_issuers(change_set.view, change_set.at)? {
         if issuer.is_shared && issuer.purpose == IssuerPurpose::Nodes {
-            change_set.put(Table::Meta, key::shared_key(&issuer.key_hash), &SharedKey { sealed: Vec::new() });
+            change_set.put(SHARED_KEYS.at(issuer.key_hash), &SharedKey { sealed: Vec::new() });
         }
     }
     Ok(())

@@ -5,8 +5,8 @@ use certus_pki::CertId;
 use super::{Comparison, Suspects};
 use crate::life_cycle::report::{Outcome, Subject};
 use crate::read;
-use crate::store::{StoreError, Table};
-use crate::tables::META_ROOT_SIGNATURES;
+use crate::store::StoreError;
+use crate::tables::roots::ROOT_SIGNATURES;
 
 impl Comparison<'_> {
     /// Reports a CA that is no longer trusted, or that an intruder may have adopted. Returns true for the former.
@@ -30,7 +30,7 @@ impl Comparison<'_> {
 
     /// Returns true for a company's new signature of the root. While a CA is adopted, it is revoked for nodes only: other programs need it.
     pub(super) fn is_new_root_signature(&self, cert: &CertId) -> Result<bool, StoreError> {
-        if self.after.written(Table::Meta, META_ROOT_SIGNATURES).next().is_none() {
+        if !self.after.has_written(ROOT_SIGNATURES.span()) {
             return Ok(false);
         }
         Ok(read::company::root_signatures(self.after)?

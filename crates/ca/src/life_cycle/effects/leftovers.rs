@@ -9,11 +9,12 @@ use crate::command::{Command, LifeCycleCommand, ServiceCommand, Target};
 use crate::life_cycle::report::{Outcome, Subject};
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit};
 use crate::record::{
-    AdmissionRule, Block, BlockTarget, CertRecord, Event, LifeCycleEvent, NodeRecord, NodeState, Restore,
-    Selection, ServiceAccount, ServiceCert, ServiceHolder, Task,
+    AdmissionRule, BlockTarget, Event, LifeCycleEvent, NodeState, Restore, Selection, ServiceHolder, Task,
 };
-use crate::store::{StoreError, Table};
-use crate::tables::{META_BLOCK, META_SERVICE_ACCOUNT, META_SERVICE_CERT};
+use crate::store::StoreError;
+use crate::tables::apps::{ACCOUNTS, SERVICE_CERTS};
+use crate::tables::blocks::BLOCKS;
+use crate::tables::nodes::{CERTS, NODES};
 
 impl Comparison<'_> {
     /// Reports the open tokens with which revoked workers or ended accounts were admitted. Their machines may
@@ -22,13 +23,13 @@ impl Comparison<'_> {
         if read::uses(self.after, certus_pki::Feature::SafeDefaults)? {
             return Ok(());
         }
-        let nodes = self.written::<NodeRecord>(Table::Nodes, &[])?.into_iter();
+        let nodes = self.written(NODES)?.into_iter();
         let nodes = nodes.filter(|node| {
             matches!(node.state, NodeState::Revoked { reason, .. } if !read::is_planned(reason))
                 && node.identity.role != Role::Manager
         });
         let mut tokens: BTreeSet<_> = nodes.filter_map(|node| node.admitted_by).collect();
-        let accounts = self.written::<ServiceAccount>(Table::Meta, META_SERVICE_ACCOUNT)?.into_iter();
+        let accounts = self.written(ACCOUNTS)?.into_iter();
         tokens.extend(
             accounts.filter(|account| account.deactivated_at.is_some()).map(|account| account.id.token),
         );
@@ -91,7 +92,7 @@ impl Comparison<'_> {
     /// Reports the accounts and rules by which the holders of revoked certificates get new ones.
     pub(super) fn sources_of_revoked(&mut self) -> Result<(), StoreError> {
         let mut open = BTreeSet::new();
-        for cert in self.written::<ServiceCert>(Table::Meta, META_SERVICE_CERT)? {
+        for cert in self.written(SERVICE_CERTS)? {
             match &cert.holder {
                 _ if cert.revoked.is_none() => {}
                 ServiceHolder::Account { account, .. } => {
@@ -109,9 +110,7 @@ impl Comparison<'_> {
                 _ => {}
             }
         }
-        for cert in
-            self.written::<CertRecord>(Table::Certs, &[])?.into_iter().filter(|cert| cert.revoked.is_some())
-        {
+        for cert in self.written(CERTS)?.into_iter().filter(|cert| cert.revoked.is_some()) {
             let is_active =
                 read::node(self.after, &cert.node)?.is_some_and(|node| node.state == NodeState::Active);
             if let Some(rule) =
@@ -134,11 +133,11 @@ impl Comparison<'_> {
 
     /// Reports the nodes that still have a valid certificate with the id or a name of a revoked one.
     pub(super) fn nodes_with_revoked_names(&mut self) -> Result<(), StoreError> {
-        let certs = self.written::<CertRecord>(Table::Certs, &[])?.into_iter();
+        let certs = self.written(CERTS)?.into_iter();
         let mut nodes: BTreeSet<SpiffeId> =
             certs.filter(|cert| cert.revoked.is_some()).map(|cert| cert.node).collect();
         let mut names = Vec::new();
-        for cert in self.written::<ServiceCert>(Table::Meta, META_SERVICE_CERT)? {
+        for cert in self.written(SERVICE_CERTS)? {
             // The withdrawal of a worker is not about its names.
             let is_with_worker = match &cert.holder {
                 ServiceHolder::Program { node, .. } => read::active_parent(self.after, node)?.is_none(),
@@ -166,7 +165,7 @@ impl Comparison<'_> {
 
     /// Reports the programs of revoked workers. They run on with their last CRLs and roots.
     pub(super) fn programs_of_revoked(&mut self) -> Result<(), StoreError> {
-        for cert in self.written::<ServiceCert>(Table::Meta, META_SERVICE_CERT)? {
+        for cert in self.written(SERVICE_CERTS)? {
             if let ServiceHolder::Program { node, .. } = &cert.holder
                 && cert.replaced_by.is_none()
                 && read::active_parent(self.after, node)?.is_none()
@@ -189,7 +188,7 @@ impl Comparison<'_> {
             return Ok(());
         }
         let mut holders = Vec::new();
-        for node in self.written::<NodeRecord>(Table::Nodes, &[])? {
+        for node in self.written(NODES)? {
             let Some(holder) = read::node_holder(self.before, &node.identity)? else { continue };
             let was_active = matches!(&holder, Holder::Node(_, was) if was.state == NodeState::Active);
             // A worker that has returned its journal has returned its receipts, and one that has joined since has none.
@@ -203,12 +202,12 @@ impl Comparison<'_> {
                 holders.push((holder.kind(), holder.name()));
             }
         }
-        for account in self.written::<ServiceAccount>(Table::Meta, META_SERVICE_ACCOUNT)? {
+        for account in self.written(ACCOUNTS)? {
             if account.deactivated_at.is_some() && account.created_at < restore.at {
                 holders.push((HolderKind::Service, account.id.to_string()));
             }
         }
-        for block in self.written::<Block>(Table::Meta, META_BLOCK)? {
+        for block in self.written(BLOCKS)? {
             let kind = match &block.target {
                 BlockTarget::Subject(_) => HolderKind::Worker,
                 BlockTarget::Address(_) if read::block(self.before, &block.target)?.is_some() => continue,

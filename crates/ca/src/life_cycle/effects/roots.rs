@@ -8,8 +8,8 @@ use super::{Comparison, Suspects};
 use crate::life_cycle::report::{Outcome, Subject};
 use crate::read;
 use crate::read::company::{self, Company, CompanyState};
-use crate::store::{StoreError, Table, View};
-use crate::tables::META_ROOT_SIGNATURES;
+use crate::store::{StoreError, View};
+use crate::tables::roots::{ROOT_SIGNATURES, ROOTS};
 
 impl Comparison<'_> {
     /// Reports these effects. Returns false if there are none.
@@ -17,7 +17,7 @@ impl Comparison<'_> {
         let now = self.now;
         let (was, is) = (company::company(self.before, now)?, company::company(self.after, now)?);
         let outcome = self.after_new_roots()?;
-        let has_other_signature = self.after.written(Table::Meta, META_ROOT_SIGNATURES).next().is_some();
+        let has_other_signature = self.after.has_written(ROOT_SIGNATURES.span());
         if has_other_signature || outcome == Some(Outcome::Follows) {
             let remaining = reached(self.after, now)?;
             for (root, _) in reached(self.before, now)?.difference(&remaining) {
@@ -53,7 +53,7 @@ impl Comparison<'_> {
             return Ok(None);
         };
         let is_known = read::root(self.before, &is.signing)?.is_some();
-        Ok(match self.after.written(Table::Roots, &[]).next() {
+        Ok(match self.after.written(ROOTS.span()).next() {
             None => None,
             Some(_) if is.replaced.is_none() && !is_known && is.signing != was.key_hash => {
                 Some(Outcome::ReplacesRoot)

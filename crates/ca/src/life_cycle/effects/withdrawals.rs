@@ -8,11 +8,10 @@ use super::{Comparison, Suspects};
 use crate::command::{Command, LifeCycleCommand, ServiceCommand};
 use crate::life_cycle::report::{Outcome, Subject};
 use crate::matching::shared;
-use crate::read::replay;
-use crate::read::{self, Credential};
+use crate::read::{self, Credential, replay};
 use crate::record::{AdmissionRule, Block, BlockTarget, Event, LifeCycleEvent, Suspendable};
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_BLOCK, decode};
+use crate::store::{StoreError, View};
+use crate::tables::blocks::BLOCKS;
 
 /// A confirmation by time.
 pub(super) struct Confirmed {
@@ -88,22 +87,20 @@ impl Comparison<'_> {
         // A dry run may include the migration, which only writes down the blocks that hold already.
         let is_migrated = replay::has(self.before, Feature::Withdrawals)?;
         let implied = if is_migrated { Vec::new() } else { read::implied_blocks(self.before, self.now)? };
-        for (row, is) in self.after.written(Table::Meta, META_BLOCK) {
-            let was = self.before.get(Table::Meta, row)?;
-            if let Some(is) = is {
-                let block: Block = decode(Table::Meta, is)?;
+        for (row, _) in self.after.written(BLOCKS.span()) {
+            let (was, is) = (row.get(self.before)?, row.get(self.after)?);
+            if let Some(block) = &is {
                 if matches!(block.target, BlockTarget::Address(_)) && block.reason == Reason::KeyCompromise {
-                    for node in read::authors_without_address(self.before, &block)? {
+                    for node in read::authors_without_address(self.before, block)? {
                         self.report.add(Subject::Block, Outcome::StillOpen, &node.id, self.now);
                     }
                 }
-                for node in read::logins_without_address(self.before, &block, self.now)? {
+                for node in read::logins_without_address(self.before, block, self.now)? {
                     self.report.add(Subject::Block, Outcome::Listed, &node.identity.id, self.now);
                 }
             }
             match (was, is) {
-                (None, Some(is)) => {
-                    let block: Block = decode(Table::Meta, is)?;
+                (None, Some(block)) => {
                     if implied.iter().all(|one| one.target != block.target) {
                         self.report.add(Subject::Block, Outcome::Blocked, &block.target, block.at);
                         if let Some(ids) = self.shared_ids(&block)? {
@@ -111,8 +108,7 @@ impl Comparison<'_> {
                         }
                     }
                 }
-                (Some(was), None) => {
-                    let block: Block = decode(Table::Meta, &was)?;
+                (Some(block), None) => {
                     self.report.add(Subject::Block, Outcome::Unblocked, &block.target, block.at);
                     if let (BlockTarget::Id(id), Some(_)) = (&block.target, self.shared_ids(&block)?) {
                         let others = read::blocks_on_siblings(self.after, id)?;
@@ -123,7 +119,6 @@ impl Comparison<'_> {
                     );
                 }
                 (Some(was), Some(is)) => {
-                    let (was, is): (Block, Block) = (decode(Table::Meta, &was)?, decode(Table::Meta, is)?);
                     if was.required != is.required {
                         self.report.add(Subject::Block, Outcome::Blocked, &is.target, is.at);
                     }

@@ -2,23 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_pki::{NodeId, Role, SpiffeId, UnixTime};
+use certus_pki::{NodeId, Role, Sha256, SpiffeId, UnixTime};
 
 use super::is_for_people;
 use super::user_names::{last_absence, name_sources};
 use crate::matching::id_for_address;
 use crate::read::{admission_rule, admission_rules, admitted, each_change, live_certs, open_tokens};
 use crate::record::{
-    AddressClaims, Addresses, Admission, AdmissionRule, Block, BlockTarget, Event, LifeCycleEvent, Login,
-    NodeRecord, RuleRecord, TokenSubject,
+    AddressClaims, Admission, AdmissionRule, Block, BlockTarget, Event, LifeCycleEvent, Login, NodeRecord,
+    RuleRecord, TokenSubject,
 };
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_ADDRESSES, decode, get, key, walk_meta};
+use crate::store::{StoreError, View};
+use crate::tables::blocks::{ADDRESS_CLAIMS, ADDRESSES, BLOCKS, EVER_WITHHELD, LAST_LOGINS};
 
 /// Returns the e-mail addresses that the tokens of `subject` have had, the newest first.
 pub fn addresses(view: &dyn View, subject: &TokenSubject) -> Result<Vec<String>, StoreError> {
-    Ok(get::<Addresses>(view, Table::Meta, &key::addresses(subject))?
-        .map_or_else(Vec::new, |known| known.all))
+    Ok(ADDRESSES.at(subject).get(view)?.map_or_else(Vec::new, |known| known.all))
 }
 
 /// Returns the claims that the blocks of addresses require of each login.
@@ -31,21 +30,18 @@ pub fn unmatched_addresses(view: &dyn View) -> Result<BTreeSet<String>, StoreErr
     let unused = address_blocks(view)?.into_iter().filter(|block| block.subjects.is_empty());
     let mut left = BTreeSet::from_iter(unused.map(|block| block.target.to_string()));
     // A blocked person may have tried to log in since.
-    walk_meta(view, META_ADDRESSES, &[], |(_, value)| {
-        let known: Addresses = decode(Table::Meta, &value)?;
+    for known in ADDRESSES.span().values(view) {
+        let known = known?;
         left.retain(|address| !known.all.contains(address));
-        Ok(!left.is_empty())
-    })?;
+        if left.is_empty() {
+            break;
+        }
+    }
     Ok(left)
 }
 
 pub(crate) fn address_blocks(view: &dyn View) -> Result<Vec<Block>, StoreError> {
-    let mut blocks = Vec::new();
-    walk_meta(view, &key::block(&BlockTarget::address("")), &[], |(_, value)| {
-        blocks.push(decode(Table::Meta, &value)?);
-        Ok(true)
-    })?;
-    Ok(blocks)
+    BLOCKS.under(BlockTarget::address("")).all(view)
 }
 
 /// Returns a rule whose people would probably all be refused, if a block of `address` required every claim.
@@ -95,7 +91,7 @@ pub fn rule_without_complete_logins(view: &dyn View, address: &str) -> Result<Op
 
 /// Returns the claims in which logins have had `address`.
 pub fn claims_with_address(view: &dyn View, address: &str) -> Result<AddressClaims, StoreError> {
-    Ok(get(view, Table::Meta, &key::claims_with_address(address))?.unwrap_or(AddressClaims::NONE))
+    Ok(ADDRESS_CLAIMS.at(Sha256::of(address.as_bytes())).get(view)?.unwrap_or(AddressClaims::NONE))
 }
 
 /// Returns true if `block` is for an address that `subject` has shown, or may have withheld at any login.
@@ -111,12 +107,12 @@ pub(crate) fn may_have_address(
 
 /// Returns the claims that any login of `subject` has lacked. She may have had another address there at that time.
 pub(crate) fn ever_withheld(view: &dyn View, subject: &TokenSubject) -> Result<AddressClaims, StoreError> {
-    Ok(get(view, Table::Meta, &key::ever_withheld(subject))?.unwrap_or(AddressClaims::NONE))
+    Ok(EVER_WITHHELD.at(subject).get(view)?.unwrap_or(AddressClaims::NONE))
 }
 
 /// Returns the claims that the last login of `subject` has shown; `None` if no login is on record.
 pub fn last_shown(view: &dyn View, subject: &TokenSubject) -> Result<Option<AddressClaims>, StoreError> {
-    get(view, Table::Meta, &key::last_login(subject))
+    LAST_LOGINS.at(subject).get(view)
 }
 
 /// The join tokens of a person outlast her login.
@@ -127,12 +123,8 @@ fn has_access(view: &dyn View, person: &SpiffeId, now: UnixTime) -> Result<bool,
 
 /// Returns the subjects whose tokens have had `address`.
 pub(crate) fn subjects_with(view: &dyn View, address: &str) -> Result<Vec<TokenSubject>, StoreError> {
-    let mut subjects = Vec::new();
-    walk_meta(view, META_ADDRESSES, &[], |(_, value)| {
-        let known: Addresses = decode(Table::Meta, &value)?;
-        subjects.extend(known.all.iter().any(|own| own == address).then_some(known.subject));
-        Ok(true)
-    })?;
+    let known = ADDRESSES.span().filter(view, |known| known.all.iter().any(|own| own == address))?;
+    let mut subjects = Vec::from_iter(known.into_iter().map(|known| known.subject));
     // Earlier versions recorded no addresses, but most ids of people are made from one.
     let mut ids = BTreeMap::new();
     each_change(view, |record| match record.event {

@@ -1,18 +1,17 @@
 //! Reads which clients get user names, and which logins have lacked them.
 
-use crate::format::Document;
 use crate::matching::NameSources;
 use crate::read::admission_rules;
 use crate::record::{Absence, Absences, AdmissionRule, TokenSubject};
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_ABSENCES, META_NAME_SOURCE, decode, get, key, walk_meta};
+use crate::store::{StoreError, View};
+use crate::tables::blocks::{ABSENCES, NAME_SOURCES};
 
 /// Returns the sources of user names at all providers.
 pub fn name_sources(view: &dyn View) -> Result<NameSources, StoreError> {
     let rules = login_rules(view)?;
     let client =
         |rule: &AdmissionRule| rule.client_among(&rules).with_groups(rule.has_default_scopes_among(&rules));
-    Ok(NameSources { all: rows(view, META_NAME_SOURCE)?, clients: rules.iter().map(client).collect() })
+    Ok(NameSources { all: NAME_SOURCES.span().all(view)?, clients: rules.iter().map(client).collect() })
 }
 
 /// Returns the claims that the last login of `subject` has proven absent.
@@ -21,11 +20,11 @@ pub fn last_absence(view: &dyn View, subject: &TokenSubject) -> Result<Option<Ab
 }
 
 pub(crate) fn absences(view: &dyn View, subject: &TokenSubject) -> Result<Vec<Absence>, StoreError> {
-    Ok(get::<Absences>(view, Table::Meta, &key::absences(subject))?.map_or_else(Vec::new, |known| known.all))
+    Ok(ABSENCES.at(subject).get(view)?.map_or_else(Vec::new, |known| known.all))
 }
 
 pub(crate) fn all_absences(view: &dyn View) -> Result<Vec<Absences>, StoreError> {
-    rows(view, META_ABSENCES)
+    ABSENCES.span().all(view)
 }
 
 /// Returns the rules for people.
@@ -35,13 +34,4 @@ pub(crate) fn login_rules(view: &dyn View) -> Result<Vec<AdmissionRule>, StoreEr
         .map(|record| record.rule)
         .filter(|rule| rule.login.is_some())
         .collect())
-}
-
-fn rows<T: Document>(view: &dyn View, prefix: &[u8]) -> Result<Vec<T>, StoreError> {
-    let mut all = Vec::new();
-    walk_meta(view, prefix, &[], |(_, value)| {
-        all.push(decode(Table::Meta, &value)?);
-        Ok(true)
-    })?;
-    Ok(all)
 }

@@ -9,15 +9,16 @@ use crate::record::{
     BlockTarget, CertOrigin, Event, IssueReason, JournalEntry, LifeCycleEvent, NodeRecord, NodeState,
     Receipt, Restore, RevokedHolders, TokenRecord, Withdrawal, WorkloadRule,
 };
-use crate::store::{StoreError, Table, View};
-use crate::tables::{META_REVOKED_HOLDERS, get, key, walk_meta};
+use crate::store::{StoreError, View};
+use crate::tables::journal::REVOKED_HOLDERS;
+use crate::tables::tokens::TOKENS;
 
 /// Returns the revocation of a join token's holders after a restore.
 pub(crate) fn revoked_holders(
     view: &dyn View,
     token: &TokenId,
 ) -> Result<Option<RevokedHolders>, StoreError> {
-    get(view, Table::Meta, &key::revoked_holders(token))
+    REVOKED_HOLDERS.at(token).get(view)
 }
 
 /// Returns the first restore that may have lost a use of `token`.
@@ -97,21 +98,18 @@ pub(crate) fn possible_revoked_token(
     issued_at: UnixTime,
 ) -> Result<Option<TokenId>, StoreError> {
     let is_taken = crate::read::node(view, node)?.is_some_and(|record| record.state == NodeState::Active);
-    let mut found = None;
-    walk_meta(view, META_REVOKED_HOLDERS, &[], |(row, _)| {
-        let id = row.last_chunk().copied().map(TokenId::from_bytes);
-        if let Some(token) = id.map(|id| crate::read::token(view, &id)).transpose()?.flatten()
+    for row in REVOKED_HOLDERS.span().rows(view) {
+        let (row, revoked) = row?;
+        if let Some(token) = TOKENS.raw(row.suffix()).get(view)?
             && token.admits(node)
-            && let Some(revoked) = revoked_holders(view, &token.token)?
             && (token.created_at..=revoked.at).contains(&issued_at)
             && let Some(restore) = first_lost_use(view, &token)?
             && (!is_taken || could_take(view, &token, node, &restore)?)
         {
-            found = Some(token.token);
+            return Ok(Some(token.token));
         }
-        Ok(found.is_none())
-    })?;
-    Ok(found)
+    }
+    Ok(None)
 }
 
 /// Returns true if the certificate on record is revoked, and a receipt shows that another token or a rule has admitted the id since.

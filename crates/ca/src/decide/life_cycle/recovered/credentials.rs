@@ -14,8 +14,7 @@ use crate::record::{
     AccountId, AdmissionRule, Allowance, CertOrigin, JournalEntry, Remainder, RuleId, ServiceAccount,
     ServiceCert, ServiceHolder, ServiceToken, TokenName, TokenRecord,
 };
-use crate::store::Table;
-use crate::tables::key;
+use crate::tables::apps::ACCOUNTS;
 
 /// Suspends a credential for each of its incidents that is not open on record. Returns false if there is none.
 fn suspend(
@@ -144,7 +143,7 @@ pub(super) fn account(
     match left.filter(|left| left.content == Some(record.public_key.hash())) {
         None => {
             let ended = ServiceAccount { deactivated_at: Some(change_set.at), ..record };
-            change_set.put(Table::Meta, key::service_account(id), &ended);
+            change_set.put(ACCOUNTS.at(id), &ended);
         }
         Some(left) => {
             if !suspend(change_set, credential, left, |change_set| {

@@ -9,6 +9,7 @@ use super::*;
 use crate::limits::DEPENDENTS_A_DAY_MAX;
 use crate::record::DayCount;
 use crate::store::Store;
+use crate::tables::apps::DEPENDENTS_COUNTS;
 use crate::tests::{identity, worker};
 use crate::{CreateToken, IssuerPurpose, IssuerState, Target, all_issuers, dependents_to_renew, outstanding};
 
@@ -83,7 +84,7 @@ fn a_repeated_request_gets_the_same_certificate_and_a_long_lifetime_is_shortened
 fn i6_a_worker_has_a_limit_for_a_day() {
     let mut services = with_worker();
     let day = DayCount { from: services.world.now, count: DEPENDENTS_A_DAY_MAX };
-    let row = crate::tables::key::dependents_count(&worker("db-1"));
+    let row = DEPENDENTS_COUNTS.at(worker("db-1")).key;
     services.world.store.put(Table::Meta, &row, &crate::format::Document::encode(&day)).unwrap();
     assert!(matches!(
         refused(services.issue(&program(&["db.internal"]))),

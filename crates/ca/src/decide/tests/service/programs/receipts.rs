@@ -117,10 +117,7 @@ fn a_name_that_a_restore_has_taken_from_its_token_can_be_revoked() {
         sans: names(&["db.internal"]),
         ..crate::read::token(&world.store, &id).unwrap().unwrap()
     };
-    world
-        .store
-        .put(Table::Tokens, &crate::tables::key::token(&id), &crate::format::Document::encode(&token))
-        .unwrap();
+    world.store.put(Table::Tokens, id.as_bytes(), &crate::format::Document::encode(&token)).unwrap();
     run(
         world,
         BeginGeneration { backup_made_at: Some(crate::tests::START), generation: None, by: manager("m1") },
