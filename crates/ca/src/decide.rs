@@ -144,57 +144,7 @@ pub(crate) fn execute(
     change_set.by = command.requester().cloned();
     change_set.from = from;
     change_set.is_preview = is_preview;
-    let mut reply = match command {
-        Command::Genesis(_) => return Err(Refusal::NotInitialised.into()),
-        Command::Amend { amendment, by } => {
-            return execute(view, at, &amendment.resolve(view, by)?, from, is_preview);
-        }
-        Command::CreateToken(create) => token::create(&mut change_set, create)?,
-        Command::RevokeToken { token, by } => token::revoke(&mut change_set, token, by)?,
-        Command::Admit { request, planned_at, der } => {
-            admit::admit(&mut change_set, request, *planned_at, der)?
-        }
-        Command::Renew { request, planned_at, der } => {
-            admit::renew(&mut change_set, request, *planned_at, der)?
-        }
-        Command::Revoke { target, reason, by } => revoke::revoke(&mut change_set, target, *reason, by)?,
-        Command::Direct { node, directive, by } => revoke::direct(&mut change_set, node, *directive, by)?,
-        Command::AddIssuer { der, by } => genesis::add_issuer(&mut change_set, der, by)?,
-        Command::RegisterManager(registration) => manager::register(&mut change_set, registration, &[])?,
-        Command::RegisterManagerWithFeatures { registration, features } => {
-            manager::register(&mut change_set, registration, features)?
-        }
-        Command::UseFeature { feature, members, by } => {
-            feature::use_feature(&mut change_set, feature, members, by)?
-        }
-        Command::SetManagerAddress { node, address } => manager::set_address(&mut change_set, node, address)?,
-        Command::Promote { node, by } => manager::promote(&mut change_set, node, by)?,
-        Command::RemoveManager { node, compromised, by } => {
-            manager::remove(&mut change_set, node, *compromised, by)?
-        }
-        Command::DistrustIssuers { member, by } => manager::distrust_issuers(&mut change_set, *member, by)?,
-        Command::TakeRootOffline { root, by } => root::take_offline(&mut change_set, root, by)?,
-        Command::BringRootOnline { root, key_sealed, by } => {
-            root::bring_online(&mut change_set, root, key_sealed, by)?
-        }
-        Command::RotateRoot(rotate) => root_rotation::begin(&mut change_set, rotate)?,
-        Command::FinishRootRotation { signing, by } => root_rotation::finish(&mut change_set, signing, by)?,
-        Command::UndoRootRotation { signing, by } => root_rotation::undo(&mut change_set, signing, by)?,
-        Command::AdoptCa(adopt) => adopt::adopt(&mut change_set, adopt)?,
-        Command::AdoptIssuer { issuer, by } => adopt::adopt_issuer(&mut change_set, issuer, by)?,
-        Command::DistrustAdoptedCa { by } => adopt::distrust(&mut change_set, by)?,
-        Command::SetPolicy { policy, by } => policy::set(&mut change_set, *policy, by)?,
-        Command::SetPublicUrl { url, by } => policy::set_public_url(&mut change_set, url.as_ref(), by)?,
-        Command::SetGrant { node, grant, by } => policy::set_grant(&mut change_set, node, *grant, by)?,
-        Command::Restore { made_at, by } => restore::begin_next(&mut change_set, Some(*made_at), by)?,
-        Command::Recover { by } => restore::begin_next(&mut change_set, None, by)?,
-        Command::LifeCycle(command) => life_cycle::execute(&mut change_set, command)?,
-        Command::Resume { by } => resume::resume(&mut change_set, by)?,
-        Command::RevokeUnrecorded { cert, reason, by } => {
-            restore::revoke_unrecorded(&mut change_set, cert, *reason, by)?
-        }
-        Command::Service(command) => service::execute(&mut change_set, command)?,
-    };
+    let mut reply = carry_out(&mut change_set, command)?;
     adopt::distrust_if_exposed(&mut change_set, command)?;
     checklist::note(&mut change_set, command, &reply)?;
     if !repeats_history(command) {
@@ -205,6 +155,61 @@ pub(crate) fn execute(
         *revision = change_set.next_epoch().revision.max(*revision);
     }
     Ok((reply, change_set.finish()?))
+}
+
+/// Passes a command to its subject.
+fn carry_out(change_set: &mut ChangeSet<'_>, command: &Command) -> Result<Reply, Abort> {
+    Ok(match command {
+        Command::Genesis(_) => return Err(Refusal::NotInitialised.into()),
+        Command::Amend { amendment, by } => {
+            // The commands change different rows, so none has to see another's writes.
+            for command in amendment.resolve(change_set.view, by)? {
+                carry_out(change_set, &command)?;
+            }
+            Reply::Done { revision: change_set.next_epoch().revision }
+        }
+        Command::CreateToken(create) => token::create(change_set, create)?,
+        Command::RevokeToken { token, by } => token::revoke(change_set, token, by)?,
+        Command::Admit { request, planned_at, der } => admit::admit(change_set, request, *planned_at, der)?,
+        Command::Renew { request, planned_at, der } => admit::renew(change_set, request, *planned_at, der)?,
+        Command::Revoke { target, reason, by } => revoke::revoke(change_set, target, *reason, by)?,
+        Command::Direct { node, directive, by } => revoke::direct(change_set, node, *directive, by)?,
+        Command::AddIssuer { der, by } => genesis::add_issuer(change_set, der, by)?,
+        Command::RegisterManager(registration) => manager::register(change_set, registration, &[])?,
+        Command::RegisterManagerWithFeatures { registration, features } => {
+            manager::register(change_set, registration, features)?
+        }
+        Command::UseFeature { feature, members, by } => {
+            feature::use_feature(change_set, feature, members, by)?
+        }
+        Command::SetManagerAddress { node, address } => manager::set_address(change_set, node, address)?,
+        Command::Promote { node, by } => manager::promote(change_set, node, by)?,
+        Command::RemoveManager { node, compromised, by } => {
+            manager::remove(change_set, node, *compromised, by)?
+        }
+        Command::DistrustIssuers { member, by } => manager::distrust_issuers(change_set, *member, by)?,
+        Command::TakeRootOffline { root, by } => root::take_offline(change_set, root, by)?,
+        Command::BringRootOnline { root, key_sealed, by } => {
+            root::bring_online(change_set, root, key_sealed, by)?
+        }
+        Command::RotateRoot(rotate) => root_rotation::begin(change_set, rotate)?,
+        Command::FinishRootRotation { signing, by } => root_rotation::finish(change_set, signing, by)?,
+        Command::UndoRootRotation { signing, by } => root_rotation::undo(change_set, signing, by)?,
+        Command::AdoptCa(adopt) => adopt::adopt(change_set, adopt)?,
+        Command::AdoptIssuer { issuer, by } => adopt::adopt_issuer(change_set, issuer, by)?,
+        Command::DistrustAdoptedCa { by } => adopt::distrust(change_set, by)?,
+        Command::SetPolicy { policy, by } => policy::set(change_set, *policy, by)?,
+        Command::SetPublicUrl { url, by } => policy::set_public_url(change_set, url.as_ref(), by)?,
+        Command::SetGrant { node, grant, by } => policy::set_grant(change_set, node, *grant, by)?,
+        Command::Restore { made_at, by } => restore::begin_next(change_set, Some(*made_at), by)?,
+        Command::Recover { by } => restore::begin_next(change_set, None, by)?,
+        Command::LifeCycle(command) => life_cycle::execute(change_set, command)?,
+        Command::Resume { by } => resume::resume(change_set, by)?,
+        Command::RevokeUnrecorded { cert, reason, by } => {
+            restore::revoke_unrecorded(change_set, cert, *reason, by)?
+        }
+        Command::Service(command) => service::execute(change_set, command)?,
+    })
 }
 
 /// Returns true for a restore, for the commands that put on record what it has lost, and for a correction of the time. They
@@ -237,9 +242,11 @@ fn audit_refusal(
     let event = match command {
         // The cluster does not exist, or the client is not authenticated.
         Command::Genesis(_) | Command::Admit { .. } => return Ok(Vec::new()),
-        Command::Amend { .. } if crate::read::cluster(view)?.is_none() => return Ok(Vec::new()),
         Command::Amend { amendment, by } => {
-            return audit_refusal(view, at, &amendment.resolve(view, by)?, from, refusal);
+            let mut commands = amendment.resolve(view, by)?.into_iter();
+            let refused = commands.find(|command| execute(view, at, command, from, false).is_err());
+            return refused
+                .map_or(Ok(Vec::new()), |command| audit_refusal(view, at, &command, from, refusal));
         }
         Command::CreateToken(create) => token::creation_event(view, create)?,
         Command::RevokeToken { token, .. } => Event::TokenRevoked { token: *token },
@@ -278,7 +285,7 @@ fn audit_refusal(
         Command::AdoptCa(adopt) => adopt::adoption_event(adopt),
         Command::AdoptIssuer { issuer, .. } => adopt::issuer_event(issuer),
         Command::DistrustAdoptedCa { .. } => Event::AdoptedCaDistrusted { root: None },
-        Command::SetPolicy { policy, .. } => policy::change_event(*policy),
+        Command::SetPolicy { policy, .. } => policy::change_event(view, *policy)?,
         Command::SetPublicUrl { url, .. } => Event::PublicUrlChanged { url: url.clone() },
         Command::SetGrant { node, grant, .. } => Event::GrantChanged { node: node.clone(), grant: *grant },
         Command::Restore { made_at, .. } => restore::refusal_event(view, Some(*made_at))?,

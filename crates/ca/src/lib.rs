@@ -94,7 +94,7 @@ pub use record::{Admission, AdmissionRule, Condition, Login, RuleIssuer, RuleRec
 pub use record::{
     AdoptedCa, AdoptedCert, AdoptedIssuer, AuditRecord, CertRecord, ClusterState, DueNode, Event,
     IssueReason, IssuerRecord, ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord,
-    RootRotation, TokenRecord,
+    RootRotation, Setting, TokenRecord,
 };
 pub use record::{
     Allowance, CertOrigin, Hold, IssuerCert, JournalEntry, JournalRow, Receipt, Remainder, Report, Restore,

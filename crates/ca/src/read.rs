@@ -353,7 +353,7 @@ pub fn revocation(view: &dyn View, cert: &CertId) -> Result<Option<Revocation>, 
 
 /// Returns true if the managers removed the node by themselves: [`Policy::forget_after`].
 pub fn is_forgotten(view: &dyn View, identity: &SpiffeId) -> Result<bool, StoreError> {
-    Ok(FORGOTTEN.at(identity).exists(view)?)
+    FORGOTTEN.at(identity).exists(view)
 }
 
 /// Returns a node's newest certificate.

@@ -18,6 +18,7 @@ mod company;
 mod journal;
 mod life_cycle;
 pub(crate) mod meta;
+pub(crate) mod policy;
 mod service;
 pub(crate) mod settings;
 mod token_options;
@@ -42,6 +43,7 @@ pub(crate) use life_cycle::{ChainRoot, IssuerEnd, Origin, SharedKey, Since, Time
 pub use life_cycle::{
     Compromise, IssuerCert, LifeCycleEvent, LifeCycleState, RootPlace, Selection, Terms, Webhook,
 };
+pub use policy::{Policy, Setting};
 pub use service::{
     AccountId, AccountIdError, FailedProof, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceEvent,
     ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
@@ -341,23 +343,6 @@ pub struct RootRotation {
     pub before: Option<TrustedRoots>,
 }
 
-/// The settings that operators can change while a cluster runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
-#[record(kind = 0x23)]
-pub struct Policy {
-    /// The period after its expiry in which a worker's certificate can still be renewed.
-    pub recover_within: Lifetime,
-    /// The time from a worker's expiry until the worker is removed from the cluster; `None` if an operator
-    /// does that.
-    pub forget_after: Option<Lifetime>,
-}
-
-impl Default for Policy {
-    fn default() -> Policy {
-        Policy { recover_within: certus_pki::defaults::RECOVER_WITHIN, forget_after: None }
-    }
-}
-
 /// A node and its renewal deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DueNode {
@@ -554,6 +539,8 @@ pub enum Event {
         /// See [`Policy::forget_after`].
         forget_after: Option<Lifetime>,
     } = 48,
+    /// The cluster's policy was changed, since the feature `safe-defaults`.
+    PolicySet(Vec<Setting>) = 55,
     /// The cluster publishes its revocation lists elsewhere.
     PublicUrlChanged {
         /// The address in later certificates; `None` if they have none.

@@ -174,6 +174,9 @@ impl<V> Key for Row<V> {
     }
 }
 
+/// A row with its encoded value.
+type Encoded<V> = (Row<V>, Vec<u8>);
+
 /// Adjacent rows of one kind, in the order of their keys.
 pub(crate) struct Span<V> {
     pub(crate) table: Table,
@@ -209,7 +212,7 @@ impl<V> Span<V> {
         view: &dyn View,
         last: Option<&[u8]>,
         limit: usize,
-    ) -> Result<Vec<(Row<V>, Vec<u8>)>, StoreError> {
+    ) -> Result<Vec<Encoded<V>>, StoreError> {
         let from = last.map_or(Bound::Included(&self.from[..]), Bound::Excluded);
         let rows =
             view.scan(self.table, from, self.to.as_deref().map_or(Bound::Unbounded, Bound::Excluded), limit)?;
@@ -221,10 +224,7 @@ impl<V> Span<V> {
     }
 
     /// Reads the rows with their encoded values, [`CHUNK`] at a time.
-    pub(crate) fn encoded(
-        self,
-        view: &dyn View,
-    ) -> impl Iterator<Item = Result<(Row<V>, Vec<u8>), StoreError>> {
+    pub(crate) fn encoded(self, view: &dyn View) -> impl Iterator<Item = Result<Encoded<V>, StoreError>> {
         let (mut chunk, mut last, mut has_more) = (Vec::new().into_iter(), None, true);
         std::iter::from_fn(move || {
             if chunk.len() == 0 && std::mem::take(&mut has_more) {

@@ -720,12 +720,6 @@ pub struct Policy {
     /// manager of an older version answers without it.
     #[prost(string, optional, tag = "3")]
     pub public_url: ::core::option::Option<::prost::alloc::string::String>,
-    /// In a request: true if `recover_within_secs` is only what the caller has read, and the current value stays.
-    #[prost(bool, tag = "4")]
-    pub keeps_recover_within: bool,
-    /// The same for `forget_after_secs`.
-    #[prost(bool, tag = "5")]
-    pub keeps_forget_after: bool,
 }
 /// The lifetimes of new certificates, and the key type of new issuers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -745,6 +739,9 @@ pub struct Settings {
     /// Without `role_in_subject`: true if only the nodes that have a bare id keep it.
     #[prost(bool, tag = "6")]
     pub role_in_new_subjects: bool,
+    /// Only in the reply to SetSettings. Missing from an older manager, which has ignored the fields from `recover_within_secs` on.
+    #[prost(message, optional, tag = "7")]
+    pub policy: ::core::option::Option<Policy>,
 }
 /// A change of the settings. Missing fields keep their values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -761,6 +758,18 @@ pub struct SetSettingsRequest {
     /// See `Settings`.
     #[prost(bool, optional, tag = "5")]
     pub role_in_subject: ::core::option::Option<bool>,
+    /// See `Policy`.
+    #[prost(uint32, optional, tag = "6")]
+    pub recover_within_secs: ::core::option::Option<u32>,
+    /// See `Policy`.
+    #[prost(uint32, optional, tag = "7")]
+    pub forget_after_secs: ::core::option::Option<u32>,
+    /// True to delete no expired worker, in place of `forget_after_secs`.
+    #[prost(bool, tag = "8")]
+    pub never_forgets: bool,
+    /// See `Policy`.
+    #[prost(string, optional, tag = "9")]
+    pub public_url: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// A change of a token's terms. Missing or empty fields keep their values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4542,14 +4551,14 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::ApproveReply> {
             self.0.unary("/certus.v1.Cluster/Approve", request.into_request())
         }
-        /// Changes the cluster's policy.
+        /// Changes the cluster's policy. SetSettings can do that too.
         pub fn set_policy(
             &mut self,
             request: impl tonic::IntoRequest<super::Policy>,
         ) -> rpc::Reply<'_, super::Policy> {
             self.0.unary("/certus.v1.Cluster/SetPolicy", request.into_request())
         }
-        /// Changes the lifetimes of certificates, and the key type of issuers.
+        /// Changes any of the settings, all or none.
         pub fn set_settings(
             &mut self,
             request: impl tonic::IntoRequest<super::SetSettingsRequest>,
@@ -4859,12 +4868,12 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::ApproveRequest>,
         ) -> Result<tonic::Response<super::ApproveReply>, tonic::Status>;
-        /// Changes the cluster's policy.
+        /// Changes the cluster's policy. SetSettings can do that too.
         async fn set_policy(
             &self,
             request: tonic::Request<super::Policy>,
         ) -> Result<tonic::Response<super::Policy>, tonic::Status>;
-        /// Changes the lifetimes of certificates, and the key type of issuers.
+        /// Changes any of the settings, all or none.
         async fn set_settings(
             &self,
             request: tonic::Request<super::SetSettingsRequest>,

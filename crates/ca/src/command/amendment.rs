@@ -3,33 +3,17 @@
 //! Every replica merges the part into the record when it applies the entry. So two changes at the same time both hold,
 //! also if different managers propose them.
 
-use certus_pki::{KeyType, Lifetime, TokenId};
+use certus_pki::{Lifetime, TokenId};
 
 use crate::format::Persist;
-use crate::record::{AdmissionRule, ServiceProfile, TokenName};
+use crate::record::{AdmissionRule, ServiceProfile, Setting, TokenName};
 
 /// A change of some fields of a record. A field that is `None` keeps its value.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[repr(u8)]
 pub enum Amendment {
-    /// Changes the cluster's policy.
-    Policy {
-        /// See [`Policy::recover_within`](crate::Policy::recover_within).
-        recover_within: Option<Lifetime>,
-        /// See [`Policy::forget_after`](crate::Policy::forget_after).
-        forget_after: Option<Option<Lifetime>>,
-    } = 1,
-    /// Changes the cluster's settings.
-    Settings {
-        /// See [`Settings::leaf_lifetime`](crate::Settings::leaf_lifetime).
-        leaf_lifetime: Option<Lifetime>,
-        /// See [`Settings::issuer_lifetime`](crate::Settings::issuer_lifetime).
-        issuer_lifetime: Option<Lifetime>,
-        /// See [`LifeCycleState::operator_lifetime`](crate::LifeCycleState::operator_lifetime).
-        operator_lifetime: Option<Option<Lifetime>>,
-        /// See [`LifeCycleState::key_type`](crate::LifeCycleState::key_type).
-        key_type: Option<KeyType>,
-    } = 2,
+    /// Changes these settings of the cluster, all or none.
+    Settings(Vec<Setting>) = 2,
     /// Changes the terms and the names of a token of either kind.
     Terms {
         /// The token.

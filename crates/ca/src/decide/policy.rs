@@ -3,39 +3,36 @@
 
 pub(super) mod amendment;
 
-use certus_pki::{Grant, PublicUrl, Role, SpiffeId};
+use certus_pki::{Feature, Grant, PublicUrl, Role, SpiffeId};
 
 use super::ChangeSet;
 use super::revoke::active_node;
 use crate::command::Reply;
-use crate::limits::RECOVER_WITHIN_MAX;
 use crate::plan::{Abort, check_not_last};
 use crate::record::{Event, LifeCycleEvent, NodeRecord, Policy, PublicUrls};
 use crate::refusal::Refusal;
+use crate::store::{StoreError, View};
 use crate::tables::cluster::PUBLIC_URLS;
 use crate::tables::nodes::NODES;
 use crate::tables::settings::POLICY;
 
 pub(super) fn set(change_set: &mut ChangeSet<'_>, policy: Policy, by: &SpiffeId) -> Result<Reply, Abort> {
     change_set.require_active(by)?;
-    let Policy { recover_within, forget_after } = policy;
-    if recover_within > RECOVER_WITHIN_MAX {
-        let allowed = format!("at most {RECOVER_WITHIN_MAX}");
-        return Err(Refusal::out_of_bounds("time to renew after expiry", allowed, recover_within).into());
-    }
-    // A node that may still renew must not be removed.
-    if let Some(after) = forget_after.filter(|after| *after < recover_within) {
-        let allowed = format!("{recover_within} or longer, the time to renew after expiry");
-        return Err(Refusal::out_of_bounds("time until removal", allowed, after).into());
+    if let Some((what, allowed, actual)) = policy.out_of_bounds() {
+        return Err(Refusal::out_of_bounds(what, allowed, actual).into());
     }
     change_set.put(POLICY, &policy);
-    change_set.audit(Some(by.clone()), change_event(policy), None);
+    change_set.audit(Some(by.clone()), change_event(change_set.view, policy)?, None);
     Ok(Reply::PolicyChanged)
 }
 
-pub(super) fn change_event(policy: Policy) -> Event {
-    let Policy { recover_within, forget_after } = policy;
-    Event::PolicyChanged { recover_within, forget_after }
+pub(super) fn change_event(view: &dyn View, policy: Policy) -> Result<Event, StoreError> {
+    Ok(match crate::read::uses(view, Feature::SafeDefaults)? {
+        true => Event::PolicySet(policy.settings()),
+        false => {
+            Event::PolicyChanged { recover_within: policy.recover_within, forget_after: policy.forget_after }
+        }
+    })
 }
 
 /// Sets the public URL. Certificates that are signed from now on contain it.

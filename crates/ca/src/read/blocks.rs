@@ -102,7 +102,7 @@ pub fn is_stolen(view: &dyn View, id: &SpiffeId) -> Result<bool, StoreError> {
 
 /// Returns true if the id `node` has passed from `subject` to another party.
 pub fn has_lost_id(view: &dyn View, node: &SpiffeId, subject: &TokenSubject) -> Result<bool, StoreError> {
-    Ok(LOST_IDS.at((subject, node)).exists(view)?)
+    LOST_IDS.at((subject, node)).exists(view)
 }
 
 /// Returns the block that a command for `target` sets, with the subjects that are known to be the same party.

@@ -107,7 +107,7 @@ pub fn root_signatures(view: &dyn View) -> Result<Vec<RootSignature>, StoreError
 
 /// Returns true if an admin has said that the company revoked the certificate with this fingerprint.
 pub fn is_revoked(view: &dyn View, id: &Sha256) -> Result<bool, StoreError> {
-    Ok(REVOKED_SIGNATURES.at(id).exists(view)?)
+    REVOKED_SIGNATURES.at(id).exists(view)
 }
 
 /// Returns the certificates of the revoked signatures.

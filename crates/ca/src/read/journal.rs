@@ -297,7 +297,7 @@ pub fn is_from_lost_restore(view: &dyn View, holder: &SpiffeId, id: &CertId) -> 
 
 /// Returns true if a worker has returned all that it has kept to the managers of `generation`.
 pub fn has_returned(view: &dyn View, worker: &SpiffeId, generation: u64) -> Result<bool, StoreError> {
-    Ok(RETURNED.at((generation, worker)).exists(view)?)
+    RETURNED.at((generation, worker)).exists(view)
 }
 
 /// Returns true for a worker from before `restore` that has returned nothing since, and whose certificate is not revoked.

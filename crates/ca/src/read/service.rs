@@ -163,7 +163,7 @@ fn named_series_key(holder: &str, names: &[San], key_type: KeyType) -> Sha256 {
 
 /// Returns true if a certificate for this key was revoked for `keyCompromise`.
 pub fn is_revoked_service_key(view: &dyn View, key_hash: &Sha256) -> Result<bool, StoreError> {
-    Ok(REVOKED_SERVICE_KEYS.at(key_hash).exists(view)?)
+    REVOKED_SERVICE_KEYS.at(key_hash).exists(view)
 }
 
 /// Returns the newest certificate with this name, or those whose serial is or matches `name`, at most

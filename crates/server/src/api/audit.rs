@@ -4,7 +4,7 @@ mod life_cycle;
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{
-    AuditRecord, AuthorizationOutcome, Event, LifeCycleEvent, ServiceEvent, ServiceHolder, TokenName,
+    AuditRecord, AuthorizationOutcome, Event, LifeCycleEvent, ServiceEvent, ServiceHolder, Setting, TokenName,
 };
 use certus_pki::{CertId, Directive, Grant, SpiffeId, UnixTime};
 use certus_wire::v1;
@@ -137,14 +137,13 @@ fn describe(event: &Event) -> (&'static str, Vec<(&'static str, String)>) {
                 vec![("with", from.serial.to_string()), serial(cert), ("expired", expired_at.to_string())];
             ("node_renewed_after_expiry", facts)
         }
-        Event::PolicyChanged { recover_within, forget_after } => {
-            let forget = forget_after.map_or_else(|| "never".to_owned(), |after| after.to_string());
-            let facts = vec![("recover within", recover_within.to_string()), ("forget after", forget)];
-            ("policy_changed", facts)
-        }
+        Event::PolicyChanged { recover_within, forget_after } => (
+            "policy_changed",
+            vec![Setting::RecoverWithin(*recover_within).fact(), Setting::ForgetAfter(*forget_after).fact()],
+        ),
+        Event::PolicySet(settings) => ("policy_changed", settings.iter().map(Setting::fact).collect()),
         Event::PublicUrlChanged { url } => {
-            let url = url.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string);
-            ("public_url_changed", vec![("url", url)])
+            ("public_url_changed", vec![Setting::PublicUrl(url.clone()).fact()])
         }
         Event::GrantChanged { node: who, grant } => {
             ("grant_changed", vec![node(who), ("grant", grant.to_string())])

@@ -6,7 +6,7 @@ mod events;
 mod former;
 mod outlook;
 mod outstanding;
-mod policy;
+
 mod remove;
 mod revoke;
 pub(super) mod rules;

@@ -1,41 +1,22 @@
-//! Merges an amendment into its record. The resulting command is decided like any other.
+//! Merges an amendment into its record. The resulting commands are decided like any other.
 
 use certus_pki::{SpiffeId, TokenId};
 
-use crate::command::{Amendment, Command, LifeCycleCommand, Settings};
+use crate::command::{Amendment, Command, LifeCycleCommand};
 use crate::read::{self, AnyToken};
-use crate::record::{Policy, Terms, TokenName};
-use crate::store::{StoreError, Table, View};
+use crate::record::policy::{Issuance, Patched, Setting};
+use crate::record::{Terms, TokenName};
+use crate::store::{StoreError, View};
 
 impl Amendment {
-    /// Returns the command that writes the whole record, with the other fields as `view` has them.
+    /// Returns the commands that write whole records, with the other fields as `view` has them.
     ///
     /// # Errors
     /// A [`StoreError`] if the store is damaged.
-    pub fn resolve(&self, view: &dyn View, by: &SpiffeId) -> Result<Command, StoreError> {
+    pub fn resolve(&self, view: &dyn View, by: &SpiffeId) -> Result<Vec<Command>, StoreError> {
         let by = by.clone();
-        Ok(match self.clone() {
-            Amendment::Policy { recover_within, forget_after } => {
-                let known = read::policy(view)?;
-                let policy = Policy {
-                    recover_within: recover_within.unwrap_or(known.recover_within),
-                    forget_after: forget_after.unwrap_or(known.forget_after),
-                };
-                Command::SetPolicy { policy, by }
-            }
-            Amendment::Settings { leaf_lifetime, issuer_lifetime, operator_lifetime, key_type } => {
-                let missing =
-                    || StoreError { table: Table::Meta, what: "the cluster has no settings".to_owned() };
-                let known = read::cluster(view)?.ok_or_else(missing)?;
-                let settings = Settings {
-                    leaf_lifetime: leaf_lifetime.unwrap_or(known.settings.leaf_lifetime),
-                    issuer_lifetime: issuer_lifetime.unwrap_or(known.settings.issuer_lifetime),
-                };
-                let of_operators = known.life_cycle.as_ref().and_then(|state| state.operator_lifetime);
-                let operator_lifetime = operator_lifetime.unwrap_or(of_operators);
-                let key_type = key_type.or(known.key_type());
-                LifeCycleCommand::SetSettings { settings, operator_lifetime, key_type, by }.into()
-            }
+        Ok(vec![match self.clone() {
+            Amendment::Settings(patch) => return resolve_settings(view, patch, &by),
             Amendment::Terms { token, leaf_lifetime, forget_after, profiles, added, removed } => {
                 let known = read::terms(view, &token)?.unwrap_or_default();
                 let terms = Terms {
@@ -64,8 +45,23 @@ impl Amendment {
                     known.is_some_and(|known| known.version == version && known.suspended_at.is_none());
                 LifeCycleCommand::SetRule { rule: *rule, replace, by }.into()
             }
-        })
+        }])
     }
+}
+
+fn resolve_settings(view: &dyn View, patch: Vec<Setting>, by: &SpiffeId) -> Result<Vec<Command>, StoreError> {
+    let Some(cluster) = read::cluster(view)? else { return Ok(Vec::new()) };
+    let Patched { issuance, role_in_subject, policy, public_url } =
+        Patched::of(&cluster, read::policy(view)?, patch);
+    let commands = [
+        issuance.map(|Issuance { settings, operator_lifetime, key_type }| {
+            LifeCycleCommand::SetSettings { settings, operator_lifetime, key_type, by: by.clone() }.into()
+        }),
+        role_in_subject.map(|has_role| LifeCycleCommand::SetNodeSubject { has_role, by: by.clone() }.into()),
+        policy.map(|policy| Command::SetPolicy { policy, by: by.clone() }),
+        public_url.map(|url| Command::SetPublicUrl { url, by: by.clone() }),
+    ];
+    Ok(commands.into_iter().flatten().collect())
 }
 
 /// Returns the names and the IP ranges of a token of either kind; `None` if there is no such token.

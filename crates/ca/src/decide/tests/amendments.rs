@@ -7,7 +7,7 @@ use crate::format::{decode_logged, encode_for_log};
 use crate::tests::{World, id, operator, secret};
 use crate::{
     AdmissionRule, Amendment, Command, CreateToken, LifeCycleCommand, Policy, Refusal, Reply, RuleRefusal,
-    Terms, read,
+    Setting, Terms, read,
 };
 
 const HOUR: Lifetime = Lifetime::from_hours(1);
@@ -23,12 +23,6 @@ fn amend(world: &mut World, amendment: Amendment) -> Result<Reply, Refusal> {
 fn an_amendment_keeps_what_it_does_not_name() {
     let token = TokenId::from(secret(1));
     let names = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect();
-    let settings = |leaf_lifetime, operator_lifetime, key_type| Amendment::Settings {
-        leaf_lifetime,
-        issuer_lifetime: None,
-        operator_lifetime,
-        key_type,
-    };
     let terms = |leaf_lifetime, forget_after, added, removed| Amendment::Terms {
         token,
         leaf_lifetime,
@@ -38,11 +32,10 @@ fn an_amendment_keeps_what_it_does_not_name() {
         removed: names(removed),
     };
     let mut amendments = vec![
-        Amendment::Policy { recover_within: Some(HOUR), forget_after: None },
-        Amendment::Policy { recover_within: None, forget_after: Some(Some(Lifetime::from_hours(2400))) },
-        settings(Some(DAY), None, None),
-        settings(None, Some(Some(HOUR)), None),
-        settings(None, None, Some(KeyType::P384)),
+        Amendment::Settings(vec![Setting::RecoverWithin(HOUR), Setting::LeafLifetime(DAY)]),
+        Amendment::Settings(vec![Setting::ForgetAfter(Some(Lifetime::from_hours(2400)))]),
+        Amendment::Settings(vec![Setting::OperatorLifetime(Some(HOUR))]),
+        Amendment::Settings(vec![Setting::KeyType(KeyType::P384)]),
         terms(Some(Some(HOUR)), None, &["new.internal"], &[]),
         terms(None, Some(Some(DAY)), &[], &["old.internal"]),
     ];
@@ -63,6 +56,41 @@ fn an_amendment_keeps_what_it_does_not_name() {
         assert_eq!(crate::names_of_token(view, &token).unwrap(), Some(names(&["new.internal"])));
         amendments.reverse();
     }
+}
+
+#[test]
+fn settings_change_together_or_not_at_all() {
+    let mut world = World::initialised();
+    let url: certus_pki::PublicUrl = "http://ca.internal".parse().unwrap();
+    let patch = |forget_after| {
+        Amendment::Settings(vec![
+            Setting::PublicUrl(Some(url.clone())),
+            Setting::LeafLifetime(DAY),
+            Setting::RecoverWithin(DAY),
+            Setting::ForgetAfter(Some(forget_after)),
+        ])
+    };
+    let state = |world: &World| {
+        let cluster = read::cluster(&world.store).unwrap().unwrap();
+        (
+            cluster.settings.leaf_lifetime,
+            cluster.urls.current,
+            read::policy(&world.store).unwrap().forget_after,
+        )
+    };
+    let last = |world: &World| read::audit(&world.store, None, 1000).unwrap().items.pop().unwrap();
+    let before = state(&world);
+    assert!(matches!(amend(&mut world, patch(HOUR)), Err(Refusal::OutOfBounds { .. })));
+    assert_eq!(state(&world), before);
+    let refused = last(&world);
+    assert!(refused.refused.is_some());
+    assert_eq!(
+        refused.event,
+        crate::Event::PolicySet(vec![Setting::RecoverWithin(DAY), Setting::ForgetAfter(Some(HOUR))])
+    );
+    amend(&mut world, patch(DAY)).unwrap();
+    assert_eq!(state(&world), (DAY, Some(url.clone()), Some(DAY)));
+    assert_eq!(last(&world).number, refused.number + 3);
 }
 
 #[test]

@@ -349,7 +349,7 @@ impl Comparison<'_> {
                 Event::LifeCycle(LifeCycleEvent::SettingsChanged { .. }) => {
                     settings.insert("lifetimes and key type", record.at)
                 }
-                Event::PolicyChanged { .. } => {
+                Event::PolicyChanged { .. } | Event::PolicySet(_) => {
                     settings.insert("--recover-within and --forget-after", record.at)
                 }
                 Event::LifeCycle(

@@ -96,44 +96,39 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
     let mut status = managers.status().await?;
     let mut policy = status.policy.unwrap_or_default();
     let mut settings = status.settings;
-    let change = v1::SetSettingsRequest {
+    let issuance = v1::SetSettingsRequest {
         leaf_lifetime_secs: set.leaf_lifetime.map(Lifetime::secs),
         issuer_lifetime_secs: set.issuer_lifetime.map(Lifetime::secs),
         operator_lifetime_secs: set.operator_lifetime.map(OrDefault::secs),
         key_type: set.key_type.clone(),
         role_in_subject: set.node_subject.as_ref().map(|form| form == ROLE_AND_ID),
+        ..Default::default()
+    };
+    let needs_renewal = issuance != v1::SetSettingsRequest::default();
+    let change = v1::SetSettingsRequest {
+        recover_within_secs: set.recover_within.map(Lifetime::secs),
+        forget_after_secs: set.forget_after.and_then(|after| after.0).map(Lifetime::secs),
+        never_forgets: set.forget_after.is_some_and(|after| after.0.is_none()),
+        public_url: set.url.map(|url| url.0.map(|url| url.to_string()).unwrap_or_default()),
+        ..issuance.clone()
     };
     let is_changed = change != v1::SetSettingsRequest::default();
     if is_changed {
-        settings = Some(managers.set_settings(change).await?);
+        let changed = settings.insert(managers.set_settings(change.clone()).await?);
+        match changed.policy.take() {
+            Some(new) => policy = new,
+            // A manager of 0.1.0 has ignored the policy.
+            None if change != issuance => {
+                let set = managers.set_policy(patched(policy, &change)).await;
+                policy = set.map_err(|why| after(needs_renewal, why))?;
+            }
+            None => {}
+        }
     }
-    let after = |is_changed: bool, why: Diagnostic| match is_changed {
-        true => why.after(
-            "some of the settings are changed",
-            "repeat the command; `certus cluster set` shows the current settings",
-        ),
-        false => why,
-    };
-    let may_make_issuers = is_changed || set.url.is_some();
+    let may_make_issuers = needs_renewal || change.public_url.is_some();
     let mut bare_ids = None;
     if set.node_subject.is_some() {
         bare_ids = managers.status().await.ok().and_then(|status| alarms::bare_ids(&status));
-    }
-    let sets_policy = set.recover_within.is_some() || set.forget_after.is_some() || set.url.is_some();
-    if sets_policy {
-        if let Some(within) = set.recover_within {
-            policy.recover_within_secs = within.secs();
-        }
-        if let Some(after) = set.forget_after {
-            policy.forget_after_secs = after.0.map(Lifetime::secs);
-        }
-        policy.keeps_recover_within = set.recover_within.is_none();
-        policy.keeps_forget_after = set.forget_after.is_none();
-        let url = set.url.map(|url| url.0.map(|url| url.to_string()).unwrap_or_default());
-        policy = managers
-            .set_policy(v1::Policy { public_url: url, ..policy })
-            .await
-            .map_err(|why| after(is_changed, why))?;
     }
     if may_make_issuers && status.rotation.as_ref().is_some_and(|rotation| rotation.is_held) {
         context.terminal.note(&format!(
@@ -146,8 +141,7 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
     // Last, so that no error follows the secret, which is shown once.
     let mut notified = v1::SetWebhookReply::default();
     if let Some(request) = notify {
-        notified =
-            managers.set_webhook(request).await.map_err(|why| after(is_changed || sets_policy, why))?;
+        notified = managers.set_webhook(request).await.map_err(|why| after(is_changed, why))?;
         status.webhook = managers.status().await.ok().and_then(|status| status.webhook);
     }
     let v1::Policy { recover_within_secs, forget_after_secs, public_url, .. } = policy;
@@ -193,7 +187,7 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             .webhook_secret
             .iter()
             .map(|secret| ("secret", format!("{secret}   signs the messages; shown once")));
-        let is_set = is_changed || sets_policy || set.notify_file.is_some() || set.no_notify;
+        let is_set = is_changed || set.notify_file.is_some() || set.no_notify;
         let verdict = is_set.then(|| ("saved", "the cluster now has these settings".to_owned()));
         let lines = verdict.into_iter().chain(lines).chain(secret);
         lines.map(|(label, value)| format!("{label:<9} {value}")).collect::<Vec<_>>().join("\n")
@@ -211,7 +205,7 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             "the root's key is offline: intermediate CAs get this key type after `certus cluster root bring-online`",
         );
     }
-    if is_changed {
+    if needs_renewal {
         let renew = context.next_command("cert rotate --all");
         context.terminal.info(&format!(
             "certificates get the new settings at their next renewal; to renew the nodes now: {renew}"
@@ -221,4 +215,25 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         context.terminal.warning(&why);
     }
     Ok(if fault.is_some() { Exit::Problems } else { Exit::Done })
+}
+
+fn patched(policy: v1::Policy, change: &v1::SetSettingsRequest) -> v1::Policy {
+    v1::Policy {
+        recover_within_secs: change.recover_within_secs.unwrap_or(policy.recover_within_secs),
+        forget_after_secs: change
+            .forget_after_secs
+            .or(policy.forget_after_secs)
+            .filter(|_| !change.never_forgets),
+        public_url: change.public_url.clone(),
+    }
+}
+
+fn after(is_changed: bool, why: Diagnostic) -> Diagnostic {
+    match is_changed {
+        true => why.after(
+            "some of the settings are changed",
+            "repeat the command; `certus cluster set` shows the current settings",
+        ),
+        false => why,
+    }
 }

@@ -1,7 +1,8 @@
 //! Describes the audit records of the feature `life-cycle`.
 
 use certus_ca::{
-    Block, BlockTarget, Event, LifeCycleEvent, Selection, ServiceEvent, Suspendable, Terms, TokenName,
+    Block, BlockTarget, Event, LifeCycleEvent, Selection, ServiceEvent, Setting, Suspendable, Terms,
+    TokenName,
 };
 use certus_pki::TokenId;
 
@@ -58,15 +59,11 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             token_changed(token, terms, &TokenName::join(names, ranges))
         }
         LifeCycleEvent::SettingsChanged { leaf_lifetime, issuer_lifetime, operator_lifetime, key_type } => {
-            let facts = [
-                vec![
-                    ("leaf lifetime", leaf_lifetime.to_string()),
-                    ("issuer lifetime", issuer_lifetime.to_string()),
-                ],
-                fact("operator lifetime", operator_lifetime),
-                fact("key type", key_type),
-            ];
-            ("settings_changed", facts.concat())
+            let mut settings =
+                vec![Setting::LeafLifetime(*leaf_lifetime), Setting::IssuerLifetime(*issuer_lifetime)];
+            settings.extend(operator_lifetime.map(Some).map(Setting::OperatorLifetime));
+            settings.extend(key_type.map(Setting::KeyType));
+            ("settings_changed", settings.iter().map(Setting::fact).collect())
         }
         LifeCycleEvent::AllRevoked { selection, reason, certs } => (
             "holders_revoked",
@@ -89,7 +86,7 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             )
         }
         LifeCycleEvent::NodeSubjectSet { has_role } => {
-            ("node_subject_set", vec![("form", if *has_role { "role/id" } else { "id" }.to_owned())])
+            ("node_subject_set", vec![Setting::RoleInSubject(*has_role).fact()])
         }
         LifeCycleEvent::WebhookChanged { is_set: true } => ("webhook_set", Vec::new()),
         LifeCycleEvent::WebhookChanged { is_set: false } => ("webhook_removed", Vec::new()),

@@ -42,15 +42,17 @@ impl Cluster {
             return Err(refuse(why.hint("--issuer must be exactly the claim `iss`. --issuer-roots names the roots of a private server, and --keys a fixed JWK set")));
         }
         let name = rule.name.clone();
-        let command =
+        let commands =
             match request.rule.map(|rule| rule.version).filter(|version| request.replace && *version > 0) {
                 Some(version) => {
                     self.amending(certus_ca::Amendment::Rule { rule: Box::new(rule), version }, &by).await?
                 }
-                None => LifeCycleCommand::SetRule { rule, replace: request.replace, by: by.clone() }.into(),
+                None => {
+                    vec![LifeCycleCommand::SetRule { rule, replace: request.replace, by: by.clone() }.into()]
+                }
             };
-        self.use_safe_defaults(std::slice::from_ref(&command), false).await?;
-        self.propose(&command).await?;
+        self.use_safe_defaults(&commands, false).await?;
+        self.amend(&commands).await?;
         info!(rule = %name, %by, "a join rule was set");
         Ok(self.rules().await?.into_iter().find(|rule| rule.name == name.as_str()).unwrap_or_default())
     }

@@ -5,21 +5,31 @@ use certus_pki::{Feature, SpiffeId};
 use tonic::Status;
 
 use super::Cluster;
-use crate::api::refuse;
+use crate::api::{after, refuse};
 use crate::state::features::{commands_to_use, require_support, try_features};
 
 impl Cluster {
-    /// Returns the command for `amendment`. Without the feature, the command has the whole record.
-    pub(super) async fn amending(&self, amendment: Amendment, by: &SpiffeId) -> Result<Command, Status> {
+    /// Returns the commands for `amendment`: one, or without the feature one for each whole record.
+    pub(super) async fn amending(&self, amendment: Amendment, by: &SpiffeId) -> Result<Vec<Command>, Status> {
         match try_features(&self.context.managers, Feature::SafeDefaults).await? {
-            true => Ok(Command::Amend { amendment, by: by.clone() }),
+            true => Ok(vec![Command::Amend { amendment, by: by.clone() }]),
             false => self.resolved(&amendment, by),
         }
     }
 
-    /// Returns the command that `amendment` stands for now.
-    pub(super) fn resolved(&self, amendment: &Amendment, by: &SpiffeId) -> Result<Command, Status> {
+    /// Returns the commands that `amendment` stands for now.
+    pub(super) fn resolved(&self, amendment: &Amendment, by: &SpiffeId) -> Result<Vec<Command>, Status> {
         self.context.state.read(|view| amendment.resolve(view, by)).map_err(refuse)
+    }
+
+    /// Proposes the commands of an amendment.
+    pub(super) async fn amend(&self, commands: &[Command]) -> Result<(), Status> {
+        for (place, command) in commands.iter().enumerate() {
+            let partly =
+                |status| if place == 0 { status } else { after(&status, "some of the settings are changed") };
+            self.propose(command).await.map_err(partly)?;
+        }
+        Ok(())
     }
 
     /// Enables the feature if it changes the effects of `commands`; otherwise an upgrade can still be undone. Without it,

@@ -1,8 +1,8 @@
-//! Changes the lifetimes and the key type of the cluster, and the terms of its tokens.
+//! Changes the settings of the cluster, and those of its tokens.
 
 use certus_ca::{
-    Amendment, AnyToken, ClusterState, Effects, HolderKind, IssuerState, IssuerView, LifeCycleCommand,
-    Outcome, Refusal, ServiceProfile, Subject, TokenName,
+    Amendment, AnyToken, ClusterState, Effects, HolderKind, IssuerState, IssuerView, Outcome, Policy,
+    Refusal, ServiceProfile, Setting, Subject, TokenName,
 };
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::escape::shorten;
@@ -35,6 +35,7 @@ impl Cluster {
             key_type: self.key_type(cluster).to_string().to_lowercase().replace('-', ""),
             role_in_subject: Some(form == NodeSubject::RoleAndId),
             role_in_new_subjects: is_mixed,
+            policy: None,
         })
     }
 
@@ -49,36 +50,40 @@ impl Cluster {
         request: &v1::SetSettingsRequest,
         by: SpiffeId,
     ) -> Result<v1::Settings, Status> {
-        let key_type = request.key_type.as_deref().map(|name| parsed("key_type", name)).transpose()?;
+        let patch = read_patch(request)?;
         let (before, issuers) = self.signing_issuers()?;
-        let leaf_lifetime = request.leaf_lifetime_secs.map(Lifetime::from_secs);
-        let issuer_lifetime = request.issuer_lifetime_secs.map(Lifetime::from_secs);
-        let operator_lifetime = request.operator_lifetime_secs.map(unless_zero);
-        if leaf_lifetime.max(operator_lifetime.flatten()) > Some(before.signed_lifetime()) {
+        let longest = request.leaf_lifetime_secs.max(request.operator_lifetime_secs);
+        if longest > Some(before.signed_lifetime().secs()) {
             crate::state::company::require_room_for_issuer(&self.context.state)?;
         }
-        let is_new_type = key_type.is_some_and(|key_type| key_type != self.key_type(&before));
-        let set = Amendment::Settings { leaf_lifetime, issuer_lifetime, operator_lifetime, key_type };
+        let is_new_type = patch
+            .iter()
+            .any(|setting| matches!(setting, Setting::KeyType(new) if *new != self.key_type(&before)));
         if request.role_in_subject == Some(false) {
             // Without it, the log cannot record that new nodes get a bare id too.
             use_features(&self.context.managers, Feature::SafeDefaults).await?;
         }
-        let only_subject =
-            v1::SetSettingsRequest { role_in_subject: request.role_in_subject, ..Default::default() };
-        if *request != only_subject {
-            self.propose(&self.amending(set, &by).await?).await?;
-        }
-        if let Some(has_role) = request.role_in_subject {
-            let set =
-                self.propose(&LifeCycleCommand::SetNodeSubject { has_role, by: by.clone() }.into()).await;
-            set.map_err(|status| match *request == only_subject {
-                true => status,
-                false => crate::api::after(&status, "the other settings are changed"),
-            })?;
-        }
+        self.amend(&self.amending(Amendment::Settings(patch), &by).await?).await?;
         info!(asked = ?request, %by, "the settings were changed");
+        if request.public_url.is_some() {
+            // The operator's next command may renew all nodes.
+            self.context.issuers.wait_until_current().await;
+        }
         let after = self.wait_for_issuers(&before, &issuers, is_new_type).await?;
-        self.settings(&after)
+        let policy = self.context.state.read(|view| certus_ca::policy(view))?;
+        Ok(v1::Settings { policy: Some(policy_to_wire(policy, &after)), ..self.settings(&after)? })
+    }
+
+    /// Changes the settings that the call `SetPolicy` has.
+    pub(super) async fn change_policy(&self, policy: v1::Policy, by: SpiffeId) -> Result<v1::Policy, Status> {
+        let request = v1::SetSettingsRequest {
+            recover_within_secs: Some(policy.recover_within_secs),
+            forget_after_secs: policy.forget_after_secs,
+            never_forgets: policy.forget_after_secs.is_none(),
+            public_url: policy.public_url,
+            ..Default::default()
+        };
+        Ok(self.change_settings(&request, by).await?.policy.unwrap_or_default())
     }
 
     pub(super) async fn change_terms(
@@ -131,10 +136,10 @@ impl Cluster {
         let leaf_lifetime = request.leaf_lifetime_secs.map(unless_zero);
         let forget_after = request.forget_after_secs.map(unless_zero);
         let amendment = Amendment::Terms { token: id, leaf_lifetime, forget_after, profiles, added, removed };
-        let command = self.amending(amendment.clone(), &by).await?;
-        let revokes_removed = matches!(command, certus_ca::Command::Amend { .. });
+        let commands = self.amending(amendment.clone(), &by).await?;
+        let revokes_removed = matches!(commands[..], [certus_ca::Command::Amend { .. }]);
         let mut effects = match has_removal {
-            true => state.preview(&[self.resolved(&amendment, &by)?]).await.unwrap_or_default(),
+            true => state.preview(&self.resolved(&amendment, &by)?).await.unwrap_or_default(),
             false => Effects::default(),
         };
         let revoked = effects.find(Subject::Holder(HolderKind::Program), Outcome::Revoked);
@@ -143,7 +148,7 @@ impl Cluster {
         effects
             .effects
             .retain(|effect| effect.subject == Subject::Verifier || effect.outcome == Outcome::Unrecorded);
-        self.propose(&command).await?;
+        self.amend(&commands).await?;
         info!(token = %id, %by, "the settings of a token were changed");
         self.wait_for_issuers(&before, &issuers, false).await?;
         let token =
@@ -197,6 +202,31 @@ impl Cluster {
         let all = tokio::time::timeout(REPLACED_WITHIN, state.until(are_replaced));
         let _ = tokio::join!(all, self.context.issuers.wait_until_current());
         Ok(after)
+    }
+}
+
+fn read_patch(request: &v1::SetSettingsRequest) -> Result<Vec<Setting>, Status> {
+    let time = |secs: Option<u32>| secs.map(Lifetime::from_secs);
+    let read_url = |text: &str| (!text.is_empty()).then(|| parsed("public_url", text)).transpose();
+    let settings = [
+        time(request.leaf_lifetime_secs).map(Setting::LeafLifetime),
+        time(request.issuer_lifetime_secs).map(Setting::IssuerLifetime),
+        request.operator_lifetime_secs.map(unless_zero).map(Setting::OperatorLifetime),
+        request.key_type.as_deref().map(|name| parsed("key_type", name)).transpose()?.map(Setting::KeyType),
+        request.role_in_subject.map(Setting::RoleInSubject),
+        request.public_url.as_deref().map(read_url).transpose()?.map(Setting::PublicUrl),
+        time(request.recover_within_secs).map(Setting::RecoverWithin),
+        time(request.forget_after_secs).map(Some).map(Setting::ForgetAfter),
+        request.never_forgets.then_some(Setting::ForgetAfter(None)),
+    ];
+    Ok(settings.into_iter().flatten().collect())
+}
+
+pub(super) fn policy_to_wire(policy: Policy, cluster: &ClusterState) -> v1::Policy {
+    v1::Policy {
+        recover_within_secs: policy.recover_within.secs(),
+        forget_after_secs: policy.forget_after.map(Lifetime::secs),
+        public_url: Some(cluster.urls.current.as_ref().map(ToString::to_string).unwrap_or_default()),
     }
 }
 

@@ -8,7 +8,7 @@ use certus_pki::{Certificate, Epoch, UnixTime};
 use certus_wire::{epoch_to_wire, v1};
 use tonic::Status;
 
-use super::policy::policy_to_wire;
+use super::settings::policy_to_wire;
 use super::{Cluster, not_initialised, outstanding};
 use crate::api::enforcement::{self, NAMED_MAX};
 use crate::api::{refuse, reports, restored};
@@ -155,7 +155,7 @@ impl Cluster {
             adopted: adopted.map(|adopted| authority(&adopted.root_der)),
             outstanding: Some(outstanding),
             settings: Some(self.settings(&cluster)?),
-            policy: Some(policy_to_wire(policy, cluster.urls.current.as_ref())),
+            policy: Some(policy_to_wire(policy, &cluster)),
         })
     }
 }
