@@ -30,17 +30,18 @@ use std::net::IpAddr;
 
 use certus_pki::{Certificate, UnixTime};
 
+use crate::command::{Command, LifeCycleCommand, Reply, Target};
+use crate::plan::{Abort, initialised_cluster, separate_refusal};
+use crate::read::history::History;
+use crate::record::Event;
+use crate::refusal::Refusal;
+use crate::store::{Store, StoreError, Table, View};
+
 pub(crate) use change_set::ChangeSet;
 #[cfg(test)]
 pub(crate) use life_cycle::clock::declared_rows;
 pub(crate) use overlay::Overlay;
 pub use policy::amendment::names_of_token;
-
-use crate::command::{Command, LifeCycleCommand, Reply, Target};
-use crate::plan::{Abort, initialised_cluster, separate_refusal};
-use crate::record::Event;
-use crate::refusal::Refusal;
-use crate::store::{Store, StoreError, Table, View};
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,11 +151,25 @@ pub(crate) fn execute(
     if !repeats_history(command) {
         journal::note_withdrawals(&mut change_set)?;
     }
+    note_history(&mut change_set)?;
     // Whoever waits for this revision waits until the nodes have the journal too.
     if let Reply::Done { revision } | Reply::Revoked { revision, .. } = &mut reply {
         *revision = change_set.next_epoch().revision.max(*revision);
     }
     Ok((reply, change_set.finish()?))
+}
+
+/// Keeps what later decisions need of this command.
+fn note_history(change_set: &mut ChangeSet<'_>) -> Result<(), StoreError> {
+    if !change_set.has_safe_defaults()? {
+        return Ok(());
+    }
+    // Only a correction of the time has written such rows itself.
+    let corrected = (change_set.at < change_set.cluster.last_at).then(|| change_set.after());
+    let mut history = History::of(corrected.as_ref().map_or(change_set.view, |after| after))?;
+    change_set.audited.iter().try_for_each(|record| history.note(record))?;
+    change_set.write(history.into_writes());
+    Ok(())
 }
 
 /// Passes a command to its subject.

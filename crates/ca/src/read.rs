@@ -11,6 +11,7 @@ pub(crate) mod company;
 mod credential;
 mod crl;
 mod dependents;
+pub(crate) mod history;
 mod holder;
 mod incidents;
 mod inheritance;
@@ -458,6 +459,9 @@ pub fn live_certs(view: &dyn View, identity: &SpiffeId, at: UnixTime) -> Result<
 }
 
 /// Calls `each` for every change in the audit log, oldest first, with its time as later corrections have left it.
+///
+/// The cost grows with the age of the cluster. Only migrations and the response to a compromise may call this; other
+/// decisions read the [`History`](history::History).
 pub(crate) fn each_change(view: &dyn View, mut each: impl FnMut(AuditRecord)) -> Result<(), StoreError> {
     let corrections = clock::time_corrections(view)?;
     for record in AUDIT.span().values(view) {

@@ -15,6 +15,7 @@ mod adopted;
 mod authorization;
 mod checklist;
 mod company;
+pub(crate) mod history;
 mod journal;
 mod life_cycle;
 pub(crate) mod meta;
@@ -258,6 +259,11 @@ impl TokenRecord {
     /// Returns true if `node` has the token's role, and its id if it has one.
     pub(crate) fn admits(&self, node: &SpiffeId) -> bool {
         self.role == node.role && self.id.as_ref().is_none_or(|id| *id == node.id)
+    }
+
+    /// Returns the only node that the token admits.
+    pub(crate) fn named(&self) -> Option<SpiffeId> {
+        Some(SpiffeId { cluster: self.by.cluster.clone(), role: self.role, id: self.id.clone()? })
     }
 
     /// Returns true if the token admits only `node`.

@@ -4,6 +4,7 @@ pub(crate) mod adopted;
 pub(crate) mod apps;
 pub(crate) mod blocks;
 pub(crate) mod cluster;
+pub(crate) mod history;
 pub(crate) mod incidents;
 pub(crate) mod issuers;
 pub(crate) mod journal;

@@ -1,9 +1,14 @@
 //! An in-memory cluster for this crate's tests: fixed times, sequential serials, real certificates.
 
+pub(crate) mod watched;
+
+use std::cell::Cell;
+
 use certus_pki::{
     CaPlan, CertId, ClusterName, Directive, Feature, Grant, Issuer, KeyType, Lifetime, NodeId, NodeSubject,
     PrivateKey, Reason, Role, Serial, Sha256, Signer, SpiffeId, TokenId, UnixTime, Validity, defaults,
 };
+use watched::{Watched, traces_compromise};
 
 use crate::store::MemStore;
 use crate::{
@@ -138,7 +143,13 @@ impl World {
 
     pub(crate) fn apply(&mut self, command: &Command) -> Result<Reply, Refusal> {
         self.log.push((self.now, command.clone()));
-        apply(&mut self.store, self.now, command).unwrap()
+        let is_migration = matches!(command, Command::UseFeature { .. });
+        let is_replayed = crate::features(&self.store).unwrap().len() < Feature::KNOWN.len();
+        let mut store = Watched { store: &mut self.store, has_read_audit: Cell::new(false) };
+        let reply = apply(&mut store, self.now, command).unwrap();
+        let may_read = is_migration || is_replayed || traces_compromise(command);
+        assert!(may_read || !store.has_read_audit.get(), "a decision has read the audit log: {command:?}");
+        reply
     }
 
     pub(crate) fn wait(&mut self, time: Lifetime) {

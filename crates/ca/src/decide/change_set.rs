@@ -55,6 +55,8 @@ pub(crate) struct ChangeSet<'a> {
     sends_bundle: bool,
     rows: Vec<Write>,
     audit_rows: Vec<Write>,
+    /// The audit records of the changes that the command has made.
+    pub(crate) audited: Vec<AuditRecord>,
 }
 
 impl<'a> ChangeSet<'a> {
@@ -82,6 +84,7 @@ impl<'a> ChangeSet<'a> {
             sends_bundle: false,
             rows: Vec::new(),
             audit_rows: Vec::new(),
+            audited: Vec::new(),
         })
     }
 
@@ -100,6 +103,10 @@ impl<'a> ChangeSet<'a> {
 
     pub(crate) fn delete<V>(&mut self, row: Row<V>) {
         self.rows.push(Write::Delete { table: row.table, key: row.key.into_owned() });
+    }
+
+    pub(crate) fn write(&mut self, writes: Vec<Write>) {
+        self.rows.extend(writes);
     }
 
     /// Deletes the first rows of `span`, at most `limit`.
@@ -163,7 +170,9 @@ impl<'a> ChangeSet<'a> {
         let previous = self.audit.hash;
         let at = self.at;
         let from = self.from;
-        let value = AuditRecord { number, at, previous, by, from, event, refused }.encode();
+        let record = AuditRecord { number, at, previous, by, from, event, refused };
+        let value = record.encode();
+        self.audited.extend(refused.is_none().then_some(record));
         self.audit = AuditHead { count: number, hash: certus_pki::Sha256::of(&value) };
         self.audit_rows.push(Write::Put {
             table: Table::Audit,

@@ -6,7 +6,9 @@ use super::withdrawal_rows::put_suspension;
 use super::{ChangeSet, block};
 use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{Abort, require_grant};
+use crate::read::history::History;
 use crate::read::{self, Credential, replay};
+use crate::record::history::{PastChange, Topic};
 use crate::record::{AccountId, Event, Incident, LifeCycleEvent, NodeState, Suspendable, Suspension};
 use crate::refusal::Refusal;
 use crate::tables::Slash;
@@ -135,11 +137,13 @@ impl Confirmation {
         let of_managers = self.incidents.iter().flatten().filter(|one| one.is_of_manager());
         let Some(report) = of_managers.map(|one| one.audit).max() else { return Ok(()) };
         let mut ended = Vec::new();
-        read::each_change(change_set.view, |record| {
-            if let Event::LifeCycle(LifeCycleEvent::BlockEnded { block }) = record.event {
-                block::note_end(&mut ended, block, self.since <= record.at && record.number < report);
+        for PastChange { number, at, event } in
+            History::of(change_set.view)?.changes(Topic::BlockEnd(None))?
+        {
+            if let Event::LifeCycle(LifeCycleEvent::BlockEnded { block }) = event {
+                block::note_end(&mut ended, block, self.since <= at && number < report);
             }
-        })?;
+        }
         block::set_again(change_set, ended.iter())
     }
 

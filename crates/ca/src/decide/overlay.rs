@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 
 use super::Write;
+use crate::format::Document;
 use crate::store::{StoreError, Table, View, count_below, first_writes, scan_below};
 use crate::tables::{Row, Span};
 
@@ -24,6 +25,22 @@ impl<'a> Overlay<'a> {
             Write::Put { table, key, value } => ((table, key), Some(value)),
             Write::Delete { table, key } => ((table, key), None),
         }));
+    }
+
+    pub(crate) fn put<V: Document>(&mut self, row: Row<V>, value: &V) {
+        self.written.insert((row.table, row.key.into_owned()), Some(value.encode()));
+    }
+
+    pub(crate) fn mark(&mut self, row: Row<()>) {
+        self.written.insert((row.table, row.key.into_owned()), Some(Vec::new()));
+    }
+
+    pub(crate) fn into_writes(self) -> Vec<Write> {
+        let write = |((table, key), value)| match value {
+            Some(value) => Write::Put { table, key, value },
+            None => Write::Delete { table, key },
+        };
+        self.written.into_iter().map(write).collect()
     }
 
     /// Returns the rows of `span` that were written, with their encoded values; `None` for a deleted row.

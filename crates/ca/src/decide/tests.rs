@@ -7,6 +7,7 @@ mod clock;
 mod expired_revocations;
 mod features;
 mod hand_over;
+mod history;
 mod hold;
 mod inheritance;
 mod invariants;

@@ -92,13 +92,7 @@ pub(super) fn revoke_nodes(
         let revoked: std::collections::BTreeSet<&SpiffeId> =
             records.iter().map(|record| &record.identity).collect();
         tokens(change_set, |token| {
-            let named = match token {
-                AnyToken::Node(TokenRecord { id: Some(id), role, by, .. }) => {
-                    Some(SpiffeId { cluster: by.cluster.clone(), role: *role, id: id.clone() })
-                }
-                _ => None,
-            };
-            named.is_some_and(|named| revoked.contains(&named))
+            token.named().is_some_and(|named| revoked.contains(&named))
                 || (token.by().role != Role::Manager && revoked.contains(token.by()))
         })?;
         stolen_keys(change_set, &keys, reason, &[])?;

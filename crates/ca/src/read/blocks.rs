@@ -9,9 +9,11 @@ use certus_pki::{CertId, Feature, Reason, Role, SpiffeId, UnixTime};
 
 use self::by_address::{addresses, subjects_with};
 use super::page::{Cursor, Page, page_of};
-use super::{admission, admission_rule, admitted, each_change, node};
+use super::{admission, admission_rule, admitted, node};
 use crate::matching::shared;
+use crate::read::history::History;
 use crate::read::replay;
+use crate::record::history::{Enrolment, Tenure, Topic};
 use crate::record::{
     AddressClaims, Admission, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
 };
@@ -86,18 +88,14 @@ pub fn is_stolen(view: &dyn View, id: &SpiffeId) -> Result<bool, StoreError> {
         _ => block(view, &BlockTarget::Id(id.clone()))?.map(|block| (block.at, block.reason)),
     };
     let Some((since, reason)) = blocked else { return Ok(false) };
-    let mut is_stolen = reason == Reason::KeyCompromise;
-    // Earlier versions kept the first reason when a removed operator was reported.
-    if !is_stolen && id.role == Role::Client {
-        each_change(view, |record| match record.event {
-            Event::LifeCycle(LifeCycleEvent::CompromiseReported { node }) if node == *id => {
-                is_stolen = since <= record.at
-            }
-            Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, .. }) if node == *id => is_stolen = false,
-            _ => {}
-        })?;
+    if reason == Reason::KeyCompromise || id.role != Role::Client {
+        return Ok(reason == Reason::KeyCompromise);
     }
-    Ok(is_stolen)
+    // Earlier versions kept the first reason when a removed operator was reported.
+    let history = History::of(view)?;
+    let Some(report) = history.last_change(Topic::Compromise(id))? else { return Ok(false) };
+    let is_later_login = |tenure: &Tenure| tenure.subject().is_some() && tenure.number > report.number;
+    Ok(since <= report.at && !history.tenures(id)?.iter().any(is_later_login))
 }
 
 /// Returns true if the id `node` has passed from `subject` to another party.
@@ -136,17 +134,17 @@ fn is_for_people(view: &dyn View, admission: &Admission) -> Result<bool, StoreEr
     if let Some(record) = admission_rule(view, name)? {
         return Ok(record.rule.login.is_some());
     }
-    let mut is_login = false;
-    each_change(view, |record| match record.event {
-        Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) if rule.name == *name => {
-            is_login = rule.login.is_some()
-        }
-        _ => {}
-    })?;
-    Ok(is_login)
+    let last =
+        History::of(view)?.changes(Topic::Rule(name))?.into_iter().rev().find_map(|change| {
+            match change.event {
+                Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => Some(rule),
+                _ => None,
+            }
+        });
+    Ok(last.is_some_and(|rule| rule.login.is_some()))
 }
 
-/// Returns the origin of a node that a rule has admitted, and the time. Only the audit log has that of a deleted node.
+/// Returns the origin of a node that a rule has admitted, and the time. The history has that of a deleted node.
 pub(crate) fn last_admission(
     view: &dyn View,
     identity: &SpiffeId,
@@ -154,15 +152,12 @@ pub(crate) fn last_admission(
     if let Some(record) = node(view, identity)? {
         return Ok(admission(view, identity)?.map(|admission| (record.admitted_at, admission)));
     }
-    let mut last = None;
-    each_change(view, |record| {
-        if let Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule, subject, .. }) = record.event
-            && node == *identity
-        {
-            last = Some((record.at, Admission { rule, subject, is_released: false }));
+    Ok(History::of(view)?.tenures(identity)?.into_iter().find_map(|tenure| match tenure.enrolment {
+        Enrolment::Rule { name, subject, .. } => {
+            Some((tenure.enrolled_at, Admission { rule: name, subject, is_released: false }))
         }
-    })?;
-    Ok(last)
+        Enrolment::None | Enrolment::Token(_) => None,
+    }))
 }
 
 /// Returns the last certificate that was recorded for `identity`, also if its node is deleted.

@@ -6,10 +6,12 @@ use certus_pki::alt_name::is_for;
 use certus_pki::{Grant, Reason, Role, San, SpiffeId, TokenId, UnixTime};
 
 use super::{cluster, is_forgotten, node, service_account, service_token, token};
+use crate::read::history::History;
 use crate::read::replay;
+use crate::record::history::Enrolment;
 use crate::record::{
-    AccountId, ClusterState, Credential, Event, NodeRecord, NodeState, Origin, ServiceToken, Terms,
-    TokenRecord, TokenSubject,
+    AccountId, ClusterState, Credential, NodeRecord, NodeState, Origin, ServiceToken, Terms, TokenRecord,
+    TokenSubject,
 };
 use crate::store::{StoreError, View};
 use crate::tables::apps::{ACCOUNTS, SUSPENDED_ACCOUNTS, WORKLOAD_RULES};
@@ -115,20 +117,17 @@ pub(crate) fn replacements_of(
     token: &TokenId,
     now: UnixTime,
 ) -> Result<Vec<TokenRecord>, StoreError> {
-    let mut admitted = BTreeSet::new();
-    super::each_change(view, |record| match record.event {
-        Event::Joined { node, token: own, .. } if own == *token => drop(admitted.insert(node)),
-        _ => {}
-    })?;
+    let history = History::of(view)?;
     let mut ids: BTreeSet<TokenId> = open_tokens(view, now)?.iter().map(AnyToken::id).collect();
-    for identity in &admitted {
-        ids.extend(node(view, identity)?.and_then(|record| record.admitted_by));
-    }
+    ids.extend(history.enrolled_by(token)?.into_iter().filter_map(|node| node.admitted_by));
     let mut found = Vec::new();
     for id in ids.iter().filter(|id| *id != token) {
-        found.extend(
-            super::token(view, id)?.filter(|own| own.replace && admitted.iter().any(|node| own.names(node))),
-        );
+        if let Some(own) = super::token(view, id)?.filter(|own| own.replace)
+            && let Some(named) = own.named()
+            && history.has_enrolled(token, &named)?
+        {
+            found.push(own);
+        }
     }
     Ok(found)
 }
@@ -138,10 +137,11 @@ pub(crate) fn tokens_on_disk(view: &dyn View, record: &NodeRecord) -> Result<Vec
     let mut all = Vec::from_iter(record.admitted_by);
     if record.admitted_by.map(|id| token(view, &id)).transpose()?.flatten().is_some_and(|token| token.replace)
     {
-        super::each_change(view, |change| match change.event {
-            Event::Joined { node, token, .. } if node == record.identity => all.push(token),
-            _ => {}
-        })?;
+        for tenure in History::of(view)?.tenures(&record.identity)? {
+            if let Enrolment::Token(token) = tenure.enrolment {
+                all.push(token);
+            }
+        }
     }
     Ok(all)
 }
@@ -204,6 +204,14 @@ impl AnyToken {
         }
     }
 
+    /// Returns the only node that the token admits.
+    pub(crate) fn named(&self) -> Option<SpiffeId> {
+        match self {
+            AnyToken::Node(token) => token.named(),
+            AnyToken::Service(_) => None,
+        }
+    }
+
     /// Returns the token's expiry.
     pub fn expires_at(&self) -> UnixTime {
         match self {
@@ -247,11 +255,7 @@ impl AnyToken {
 
     /// Returns true for an approval whose node has got another certificate since.
     fn is_outdated(&self, view: &dyn View) -> Result<bool, StoreError> {
-        let AnyToken::Node(TokenRecord { token, id: Some(id), role, by, .. }) = self else {
-            return Ok(false);
-        };
-        let Some(origin) = origin(view, token)? else { return Ok(false) };
-        let named = SpiffeId { cluster: by.cluster.clone(), role: *role, id: id.clone() };
+        let Some((named, origin)) = self.named().zip(origin(view, &self.id())?) else { return Ok(false) };
         Ok(node(view, &named)?.is_some_and(|node| node.newest != origin.replaces))
     }
 
@@ -269,10 +273,9 @@ impl AnyToken {
             let last_at = cluster(view)?.map(|cluster| cluster.last_at);
             return Ok(revoked_at(self.by())?.or(last_at));
         }
-        let AnyToken::Node(TokenRecord { id: Some(id), role, created_at, by, .. }) = self else {
+        let (AnyToken::Node(TokenRecord { created_at, .. }), Some(named)) = (self, self.named()) else {
             return Ok(None);
         };
-        let named = SpiffeId { cluster: by.cluster.clone(), role: *role, id: id.clone() };
         let since = revoked_at(&named)?.filter(|at| created_at < at);
         Ok(if since.is_some() && is_forgotten(view, &named)? { None } else { since })
     }

@@ -8,6 +8,7 @@ use crate::decide::withdrawal_rows::{put_block, put_suspension};
 use crate::decide::{ChangeSet, block, incident, withdraw};
 use crate::limits::LISTED_AFTER_EXPIRY;
 use crate::plan::Abort;
+use crate::read::history::History;
 use crate::read::{self, AnyToken, series_key};
 use crate::record::{JournalHead, LifeCycleState, ServiceCert, Suspension};
 use crate::tables::apps::{SERIES, SERVICE_CERTS};
@@ -34,6 +35,7 @@ pub(super) fn migrate(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<(
                 block::hand_over::take_id(change_set, &node, &thief);
             }
         }
+        Some(Feature::SafeDefaults) => change_set.write(History::of(change_set.view)?.into_writes()),
         _ => {}
     }
     Ok(())

@@ -10,10 +10,10 @@ use certus_pki::{Grant, Reason, Role, SpiffeId, UnixTime};
 use crate::decide::{ChangeSet, withdraw};
 use crate::format::Document;
 use crate::plan::{Abort, require_grant};
+use crate::read::history::History;
 use crate::read::{self, AnyToken};
 use crate::record::{
-    CertRecord, Event, LifeCycleEvent, NodeState, ServiceCert, ServiceHolder, ServiceToken, TimeCorrection,
-    TokenRecord,
+    CertRecord, NodeState, ServiceCert, ServiceHolder, ServiceToken, TimeCorrection, TokenRecord,
 };
 use crate::refusal::Refusal;
 use crate::store::StoreError;
@@ -69,12 +69,11 @@ fn revoke_missed(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     // Each with the reason, and the time from which its certificates stay.
     let mut nodes = BTreeMap::new();
     // The record of a node that a rule has admitted is deleted.
-    read::each_change(view, |record| match record.event {
-        Event::LifeCycle(LifeCycleEvent::Forgotten { node }) if record.at > to => {
-            nodes.insert(node, (Reason::Superseded, UnixTime::NO_END));
-        }
-        _ => {}
-    })?;
+    for tenure in History::of(view)?.all_tenures(None)? {
+        nodes.extend(
+            (tenure.forgotten_at > Some(to)).then_some((tenure.node, (Reason::Superseded, UnixTime::NO_END))),
+        );
+    }
     for node in NODES.span().values(view) {
         let node = node?;
         nodes.extend(match node.state {
@@ -130,6 +129,7 @@ pub(crate) fn declared_rows() -> impl Iterator<Item = Declared> {
         crate::tables::apps::DECLARED,
         crate::tables::blocks::DECLARED,
         crate::tables::cluster::DECLARED,
+        crate::tables::history::DECLARED,
         crate::tables::incidents::DECLARED,
         crate::tables::issuers::DECLARED,
         crate::tables::journal::DECLARED,

@@ -9,7 +9,9 @@ use crate::decide::block::{self, hand_over};
 use crate::decide::incident::{self, Confirmation};
 use crate::decide::{ChangeSet, checklist, manager, withdraw, withdrawal_rows};
 use crate::plan::{Abort, existing_account, require_grant};
+use crate::read::history::History;
 use crate::read::{self, Credential, each_change};
+use crate::record::history::Topic;
 use crate::record::{
     AccountId, Allowance, Block, BlockTarget, Compromise, Event, LifeCycleEvent, NodeRecord, NodeState,
     RevokedHolders, ServiceEvent, ServiceHolder, Suspendable, TokenSubject,
@@ -395,20 +397,12 @@ pub(super) fn confirm_account(change_set: &mut ChangeSet<'_>, account: AccountId
 /// accounts are confirmed by the time of their last change.
 pub(super) fn confirm(change_set: &mut ChangeSet<'_>, confirmation: &Confirmation) -> Result<(), Abort> {
     let since = confirmation.since;
-    let mut tokens = BTreeSet::new();
-    let mut accounts = BTreeSet::new();
-    each_change(change_set.view, |record| match record.event {
-        _ if record.at < since => {}
-        Event::LifeCycle(
-            LifeCycleEvent::TermsChanged { token, .. } | LifeCycleEvent::TermsAndRangesChanged { token, .. },
-        ) => tokens.extend([token]),
-        Event::Service(ServiceEvent::AccountChanged { account }) => accounts.extend([account]),
-        _ => {}
-    })?;
+    let history = History::of(change_set.view)?;
+    let changed_at = |topic: Topic<'_>| history.last_change(topic).map(|last| last.map(|last| last.at));
     for account in read::accounts(change_set.view)? {
         let is_changed = account.created_at >= since
-            || accounts.contains(&account.id)
-            || tokens.contains(&account.id.token);
+            || changed_at(Topic::Account(&account.id))?.max(changed_at(Topic::Terms(&account.id.token))?)
+                >= Some(since);
         if !is_changed
             && read::suspended_since(change_set.view, &account.id)?.is_some()
             && confirmation.frees(change_set, Credential::Account(account.id))?

@@ -11,6 +11,8 @@ use super::{compromise, restored};
 use crate::decide::ChangeSet;
 use crate::plan::Abort;
 use crate::read;
+use crate::read::history::History;
+use crate::record::history::{Enrolment, PastChange, Tenure, Topic};
 use crate::record::{Block, BlockTarget, Event, LifeCycleEvent};
 use crate::store::{StoreError, View};
 
@@ -59,6 +61,9 @@ fn has_exceeded(
     period: &RangeInclusive<UnixTime>,
 ) -> Result<bool, StoreError> {
     let (view, now, limit) = (change_set.view, change_set.at, left.max(Grant::Read));
+    if History::of(view)?.tenures(operator)?.iter().all(|tenure| tenure.acted_at < Some(*period.start())) {
+        return Ok(false);
+    }
     // Her last grant in the audit log, and those with which she has acted; `None` for the grant before any change.
     let (mut grant, mut acted_with, mut is_replaced) = (None, BTreeSet::new(), false);
     read::each_change(view, |record| {
@@ -94,7 +99,7 @@ fn has_exceeded(
     Ok(acted_with.into_iter().any(|grant| grant.unwrap_or(first) > limit))
 }
 
-/// Returns the ids that `block` keeps out, also those that have been revoked.
+/// Returns the ids that `block` keeps out, and those of operators that it has kept out since they were revoked.
 pub(super) fn ids_of(view: &dyn View, block: &Block) -> Result<BTreeSet<SpiffeId>, StoreError> {
     let mut ids: BTreeSet<SpiffeId> =
         read::covered_nodes(view, block)?.into_iter().map(|node| node.identity).collect();
@@ -105,14 +110,9 @@ pub(super) fn ids_of(view: &dyn View, block: &Block) -> Result<BTreeSet<SpiffeId
         BlockTarget::Address(_) => {}
     }
     if !subjects.is_empty() {
-        read::each_change(view, |record| match record.event {
-            Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, subject, .. })
-                if subjects.contains(&subject) =>
-            {
-                ids.insert(node);
-            }
-            _ => {}
-        })?;
+        let mut tenures = History::of(view)?.all_tenures(Some(Role::Client))?;
+        tenures.retain(|tenure| tenure.subject().is_some_and(|subject| subjects.contains(subject)));
+        ids.extend(tenures.into_iter().map(|tenure| tenure.node));
     }
     Ok(ids)
 }
@@ -136,44 +136,43 @@ pub(super) fn rule_history(
     last: Option<Sha256>,
     since: UnixTime,
 ) -> Result<RuleHistory, StoreError> {
-    let mut history = RuleHistory::default();
+    let (past, mut history) = (History::of(view)?, RuleHistory::default());
     // The texts from the restore until the rule has caught up. A deployment script may set one again.
     let mut outdated = BTreeSet::new();
-    read::each_change(view, |record| match record.event {
-        Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) if rule.name == *name => {
-            if record.at <= since {
-                history.caught_up_at = None;
-                outdated.clear();
-            }
-            let content = rule.content();
-            if Some(content) == last {
-                history.caught_up_at.get_or_insert(record.at);
-            } else if history.caught_up_at.is_none() || outdated.contains(&content) {
-                history.caught_up_at = None;
-                outdated.insert(content);
-            }
+    let mut caught_up = BTreeSet::new();
+    for PastChange { number, at, event } in past.changes(Topic::Rule(name))? {
+        let Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) = event else {
+            history.caught_up_at.take_if(|_| at < since);
+            continue;
+        };
+        if at <= since {
+            history.caught_up_at = None;
+            outdated.clear();
         }
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), is_renewal, .. })
-            if rule == *name && since <= record.at =>
+        let content = rule.content();
+        if Some(content) == last {
+            history.caught_up_at.get_or_insert(at);
+        } else if history.caught_up_at.is_none() || outdated.contains(&content) {
+            history.caught_up_at = None;
+            outdated.insert(content);
+        }
+        caught_up.extend(history.caught_up_at.map(|_| number));
+    }
+    for Tenure { node, enrolment, enrolled_at, joined_at, .. } in past.all_tenures(None)?.into_iter().rev() {
+        if let Enrolment::Rule { name: Some(rule), version, .. } = enrolment
+            && rule == *name
+            && since <= enrolled_at
         {
             // The join of a worker revokes its earlier certificates.
-            if node.role == Role::Worker && !is_renewal {
+            if node.role == Role::Worker && Some(since) <= joined_at {
                 history.admitted_before.remove(&node);
             }
-            let admitted = if history.caught_up_at.is_some() {
-                &mut history.admitted_after
-            } else {
-                &mut history.admitted_before
+            match caught_up.contains(&version) {
+                true => history.admitted_after.insert(node),
+                false => history.admitted_before.insert(node),
             };
-            admitted.insert(node);
         }
-        Event::LifeCycle(LifeCycleEvent::RuleRemoved { name: removed, .. })
-            if removed == *name && record.at < since =>
-        {
-            history = RuleHistory::default();
-        }
-        _ => {}
-    })?;
+    }
     Ok(history)
 }
 

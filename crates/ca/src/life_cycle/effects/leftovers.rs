@@ -7,6 +7,7 @@ use certus_pki::{Role, SpiffeId};
 use super::{Comparison, Suspects};
 use crate::command::{Command, LifeCycleCommand, ServiceCommand, Target};
 use crate::life_cycle::report::{Outcome, Subject};
+use crate::read::history::History;
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit};
 use crate::record::{
     AdmissionRule, BlockTarget, Event, LifeCycleEvent, NodeState, Restore, Selection, ServiceHolder, Task,
@@ -61,10 +62,8 @@ impl Comparison<'_> {
                 continue;
             };
             if read::token(self.before, id)?.is_some_and(|token| token.role == Role::Client) {
-                read::each_change(self.before, |record| match record.event {
-                    Event::Joined { node, token, .. } if token == *id => _ = former.insert(node),
-                    _ => {}
-                })?;
+                former
+                    .extend(History::of(self.before)?.enrolled_by(id)?.into_iter().map(|node| node.identity));
             }
         }
         for node in former {

@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_pki::{NodeId, Role, Sha256, SpiffeId, UnixTime};
+use certus_pki::{Feature, NodeId, Role, Sha256, SpiffeId, UnixTime};
 
 use super::is_for_people;
 use super::user_names::{last_absence, name_sources};
 use crate::matching::id_for_address;
-use crate::read::{admission_rule, admission_rules, admitted, each_change, live_certs, open_tokens};
+use crate::read::history::History;
+use crate::read::{admission_rule, admission_rules, admitted, live_certs, open_tokens, uses};
 use crate::record::{
-    AddressClaims, Admission, AdmissionRule, Block, BlockTarget, Event, LifeCycleEvent, Login, NodeRecord,
-    RuleRecord, TokenSubject,
+    AddressClaims, Admission, AdmissionRule, Block, BlockTarget, Login, NodeRecord, RuleRecord, TokenSubject,
 };
 use crate::store::{StoreError, View};
 use crate::tables::blocks::{ADDRESS_CLAIMS, ADDRESSES, BLOCKS, EVER_WITHHELD, LAST_LOGINS};
@@ -51,19 +51,15 @@ pub fn rule_without_complete_logins(view: &dyn View, address: &str) -> Result<Op
     // The rules of one client share their scopes, and managers ask UserInfo unless the keys are fixed.
     let client_of =
         |rule: &AdmissionRule| (rule.issuer.as_str().to_owned(), rule.audience.clone(), rule.keys.is_some());
-    let mut clients = BTreeMap::new();
+    let history = History::of(view)?;
     let mut people = BTreeMap::<_, BTreeSet<String>>::new();
-    each_change(view, |record| match record.event {
-        Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => {
-            clients.insert(rule.name.clone(), rule.login.as_ref().map(|_| client_of(&rule)));
+    for tenure in history.all_tenures(Some(Role::Client))? {
+        if let Some((rule, subject)) =
+            history.rule_of(&tenure)?.filter(|rule| rule.login.is_some()).zip(tenure.subject())
+        {
+            people.entry(client_of(&rule)).or_default().insert(subject.sub.clone());
         }
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { rule: Some(rule), subject, .. }) => {
-            if let Some(Some(client)) = clients.get(&rule) {
-                people.entry(client.clone()).or_default().insert(subject.sub);
-            }
-        }
-        _ => {}
-    })?;
+    }
     let blocked = subjects_with(view, address)?;
     let (records, sources) = (admission_rules(view)?, name_sources(view)?);
     for RuleRecord { rule, .. } in &records {
@@ -126,19 +122,19 @@ pub(crate) fn subjects_with(view: &dyn View, address: &str) -> Result<Vec<TokenS
     let known = ADDRESSES.span().filter(view, |known| known.all.iter().any(|own| own == address))?;
     let mut subjects = Vec::from_iter(known.into_iter().map(|known| known.subject));
     // Earlier versions recorded no addresses, but most ids of people are made from one.
-    let mut ids = BTreeMap::new();
-    each_change(view, |record| match record.event {
-        Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => {
-            drop(ids.insert(rule.name, rule.id.and_then(|pattern| id_for_address(&pattern, address))))
-        }
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), subject, .. })
-            if ids.get(&rule).is_some_and(|id| id.as_ref() == Some(&node.id))
-                && !subjects.contains(&subject) =>
+    let history = History::of(view)?;
+    // Old log entries have looked at workers too.
+    let role = uses(view, Feature::SafeDefaults)?.then_some(Role::Client);
+    let mut tenures = history.all_tenures(role)?;
+    tenures.sort_by_key(|tenure| tenure.first_number);
+    for tenure in tenures {
+        if let Some(subject) = tenure.subject().filter(|subject| !subjects.contains(subject))
+            && history.rule_of(&tenure)?.and_then(|rule| id_for_address(&rule.id?, address)).as_ref()
+                == Some(&tenure.node.id)
         {
-            subjects.push(subject)
+            subjects.push(subject.clone());
         }
-        _ => {}
-    })?;
+    }
     Ok(subjects)
 }
 
@@ -174,22 +170,15 @@ pub(crate) fn authors_without_address(
     view: &dyn View,
     block: &Block,
 ) -> Result<BTreeSet<SpiffeId>, StoreError> {
-    let (mut subjects, mut authors) = (BTreeMap::new(), Vec::new());
-    each_change(view, |record| match record.event {
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, subject, .. }) => {
-            subjects.extend((node.role == Role::Client).then_some((node, subject)))
-        }
-        Event::Joined { node, .. } => drop(subjects.remove(&node)),
-        _ => authors.extend(record.by.and_then(|by| subjects.remove_entry(&by))),
-    })?;
     let mut found = BTreeSet::new();
-    for (node, subject) in authors {
+    for tenure in History::of(view)?.all_tenures(Some(Role::Client))? {
+        let Some(subject) = tenure.subject().filter(|_| tenure.acted_at.is_some()) else { continue };
         let is_last_incomplete =
-            last_shown(view, &subject)?.is_some_and(|shown| !shown.covers(block.required));
-        if !block.subjects.contains(&subject)
-            && (is_last_incomplete || may_have_address(view, &subject, block)?)
+            last_shown(view, subject)?.is_some_and(|shown| !shown.covers(block.required));
+        if !block.subjects.contains(subject)
+            && (is_last_incomplete || may_have_address(view, subject, block)?)
         {
-            found.insert(node);
+            found.insert(tenure.node);
         }
     }
     Ok(found)
@@ -218,15 +207,8 @@ fn is_earlier_login(
 /// Returns the clients that rules have admitted for the subjects with `address`, also those that are deleted.
 pub fn clients_with_address(view: &dyn View, address: &str) -> Result<Vec<SpiffeId>, StoreError> {
     let subjects = subjects_with(view, &address.to_lowercase())?;
-    let mut last = BTreeMap::new();
-    each_change(view, |record| match record.event {
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, subject, .. })
-            if node.role == Role::Client =>
-        {
-            last.insert(node, subjects.contains(&subject));
-        }
-        Event::Joined { node, .. } => drop(last.remove(&node)),
-        _ => {}
-    })?;
-    Ok(last.into_iter().filter_map(|(node, is_hers)| is_hers.then_some(node)).collect())
+    let mut last = History::of(view)?.all_tenures(Some(Role::Client))?;
+    last.dedup_by(|older, newer| older.node == newer.node);
+    last.retain(|tenure| tenure.subject().is_some_and(|subject| subjects.contains(subject)));
+    Ok(last.into_iter().map(|tenure| tenure.node).collect())
 }

@@ -1,10 +1,14 @@
 //! Finds the withdrawals of a subject, a rule, a token or a name that could not reach a certificate, because a restore had lost it.
 
+use std::collections::BTreeMap;
+
 use certus_pki::alt_name::is_for;
 use certus_pki::{Reason, Role, San, SpiffeId, TokenId, UnixTime};
 
 use super::{about, restores, row};
-use crate::read::{active_of_role, admission, blocks_on_subject, dependents, each_change, workload_rules};
+use crate::read::history::History;
+use crate::read::{active_of_role, admission, blocks_on_subject, dependents, workload_rules};
+use crate::record::history::{Enrolment, PastChange, Topic};
 use crate::record::{
     BlockTarget, CertOrigin, Event, IssueReason, JournalEntry, LifeCycleEvent, NodeRecord, NodeState,
     Receipt, Restore, RevokedHolders, TokenRecord, Withdrawal, WorkloadRule,
@@ -47,15 +51,12 @@ pub(crate) fn recorded_since(
     view: &dyn View,
     since: UnixTime,
 ) -> Result<Vec<(String, UnixTime)>, StoreError> {
-    let mut recorded = Vec::new();
-    each_change(view, |record| {
-        if let Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. }) = record.event
-            && since <= record.at
-        {
-            recorded.push((subject, record.at));
-        }
-    })?;
-    Ok(recorded)
+    let changes = History::of(view)?.changes(Topic::RecordedChain)?.into_iter();
+    let recorded = changes.filter_map(|PastChange { at, event, .. }| match event {
+        Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. }) if since <= at => Some((subject, at)),
+        _ => None,
+    });
+    Ok(recorded.collect())
 }
 
 /// Returns true if the record of `node` began with a certificate that was signed after `at`.
@@ -140,25 +141,20 @@ pub(crate) fn past_withdrawal(
         return Ok(None);
     }
     let generation = crate::read::cluster(view)?.map_or(0, |cluster| cluster.epoch.generation);
-    let mut found = ended
-        .iter()
-        .find(|entry| entry.epoch.generation != generation)
-        .map(|entry| (entry.at, Reason::Superseded));
-    // An entry may also be for one recorded certificate. In this generation, the audit log tells them apart.
-    if found.is_none() {
-        each_change(view, |record| match record.event {
-            Event::LifeCycle(LifeCycleEvent::BlockEnded { block })
-                if block.target == BlockTarget::Id(node.clone()) && issued_at < block.at =>
-            {
-                found = found.or(Some((block.at, block.reason)));
-            }
-            Event::Joined { node: own, .. } if own == *node && issued_at < record.at => {
-                found = found.or(Some((record.at, Reason::Superseded)));
-            }
-            _ => {}
-        })?;
+    if let Some(entry) = ended.iter().find(|entry| entry.epoch.generation != generation) {
+        return Ok(Some((entry.at, Reason::Superseded)));
     }
-    Ok(found)
+    // An entry may also be for one recorded certificate. In this generation, the history tells them apart.
+    let (history, mut found) = (History::of(view)?, BTreeMap::new());
+    for change in history.changes(Topic::BlockEnd(Some(&BlockTarget::Id(node.clone()))))? {
+        if let Event::LifeCycle(LifeCycleEvent::BlockEnded { block }) = change.event {
+            found.insert(change.number, (block.at, block.reason));
+        }
+    }
+    let joins =
+        history.tenures(node)?.into_iter().filter(|tenure| matches!(tenure.enrolment, Enrolment::Token(_)));
+    found.extend(joins.map(|join| (join.number, (join.enrolled_at, Reason::Superseded))));
+    Ok(found.into_values().find(|(at, _)| issued_at < *at))
 }
 
 /// Returns the reason to revoke a worker's certificate, if its subject was blocked or its rule or token revoked since it was
@@ -181,13 +177,12 @@ pub(crate) fn withdrawn_origin(view: &dyn View, receipt: &Receipt) -> Result<Opt
     for entry in changes.iter().filter(|entry| is_by_revived_rule(receipt, entry)) {
         is_revoked |= was_lost_for(view, receipt, entry)?;
     }
-    // Only the audit log says whether a removal had `--revoke`. The journal spares most workers that search.
+    // The journal does not say whether a removal had `--revoke`.
     if changes.iter().any(|entry| receipt.issued_at <= entry.at) {
-        each_change(view, |record| {
-            if let Event::LifeCycle(LifeCycleEvent::RuleRemoved { name, revoke: true }) = record.event {
-                is_revoked |= name == *rule && receipt.issued_at < record.at;
-            }
-        })?;
+        is_revoked |= History::of(view)?.changes(Topic::Rule(rule))?.iter().any(|change| {
+            receipt.issued_at < change.at
+                && matches!(change.event, Event::LifeCycle(LifeCycleEvent::RuleRemoved { revoke: true, .. }))
+        });
     }
     Ok(is_revoked.then_some(Reason::PrivilegeWithdrawn))
 }
@@ -229,7 +224,7 @@ pub(crate) fn is_dependent_withdrawn(
             }
             (Withdrawal::Token { token, gives, .. }, CertOrigin::Program(names)) => {
                 let lacks_name = !has_all(&gives.names, names);
-                // A token also lacks the names whose addition was lost. Only the audit log tells them from removed ones.
+                // A token also lacks the names whose addition was lost. Only the history tells them from removed ones.
                 let row = row(view, &entry.withdrawal.subject(), entry.epoch.generation)?;
                 let is_audit_lost = row.is_some_and(|row| row.returned_by.is_some());
                 (
@@ -254,15 +249,13 @@ fn has_all(given: &[San], names: &[San]) -> bool {
 fn was_removed(view: &dyn View, id: &TokenId, own: &[San], receipt: &Receipt) -> Result<bool, StoreError> {
     let mut before = crate::read::node(view, &receipt.node)?.map(|worker| worker.sans).unwrap_or_default();
     let mut found = false;
-    each_change(view, |record| {
-        if let Event::LifeCycle(LifeCycleEvent::TermsChanged { token, names, .. }) = record.event
-            && token == *id
-        {
-            found |= receipt.issued_at < record.at
+    for change in History::of(view)?.changes(Topic::Terms(id))? {
+        if let Event::LifeCycle(LifeCycleEvent::TermsChanged { names, .. }) = change.event {
+            found |= receipt.issued_at < change.at
                 && own.iter().any(|name| is_for(&before, name) && !is_for(&names, name));
             before = names;
         }
-    })?;
+    }
     Ok(found)
 }
 
