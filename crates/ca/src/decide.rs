@@ -199,8 +199,9 @@ fn carry_out(change_set: &mut ChangeSet<'_>, command: &Command) -> Result<Reply,
         }
         Command::SetManagerAddress { node, address } => manager::set_address(change_set, node, address)?,
         Command::Promote { node, by } => manager::promote(change_set, node, by)?,
-        Command::RemoveManager { node, compromised, by } => {
-            manager::remove(change_set, node, *compromised, by)?
+        Command::RemoveManager { node, compromised: false, by } => manager::remove(change_set, node, by)?,
+        Command::RemoveManager { node, compromised: true, by } => {
+            manager::remove_compromised(change_set, node, by)?
         }
         Command::DistrustIssuers { member, by } => manager::distrust_issuers(change_set, *member, by)?,
         Command::TakeRootOffline { root, by } => root::take_offline(change_set, root, by)?,

@@ -178,11 +178,12 @@ impl Document for Result<Reply, Refusal> {
 /// The tags of `LifeCycleCommand::SetTimeBack` in a command.
 const SET_TIME_BACK: [u8; 2] = [90, 100];
 
-/// The kind tag of a command that is stored with its requester's IP address.
-const COMMAND_WITH_ADDRESS: u8 = 0x05;
-
-impl Document for (IpAddr, Command) {
-    const KIND: u8 = COMMAND_WITH_ADDRESS;
+/// A command that is stored with its requester's IP address.
+#[derive(Persist)]
+#[record(kind = 0x05)]
+struct Addressed {
+    from: IpAddr,
+    command: Command,
 }
 
 /// Encodes a command to be proposed, and checks that every replica can decode it. `from` is the requester's IP address;
@@ -194,7 +195,8 @@ impl Document for (IpAddr, Command) {
 /// # Errors
 /// [`Refusal::OutOfBounds`].
 pub fn encode_for_log(command: &Command, from: Option<IpAddr>) -> Result<Vec<u8>, Refusal> {
-    let bytes = from.map_or_else(|| command.encode(), |from| (from, command.clone()).encode());
+    let bytes =
+        from.map_or_else(|| command.encode(), |from| Addressed { from, command: command.clone() }.encode());
     match decode_logged(&bytes) {
         Ok((decoded, _)) if decoded == *command => Ok(bytes),
         Ok(_) => Err(Refusal::out_of_bounds("command", "values in canonical form", "another form")),
@@ -207,10 +209,10 @@ pub fn encode_for_log(command: &Command, from: Option<IpAddr>) -> Result<Vec<u8>
 /// # Errors
 /// The bytes are not a command that this version knows.
 pub fn decode_logged(bytes: &[u8]) -> Result<(Command, Option<IpAddr>), Malformed> {
-    if bytes.first() != Some(&COMMAND_WITH_ADDRESS) {
+    if bytes.first() != Some(&Addressed::KIND) {
         return Ok((Command::decode(bytes)?, None));
     }
-    let (from, command) = <(IpAddr, Command)>::decode(bytes)?;
+    let Addressed { from, command } = Addressed::decode(bytes)?;
     Ok((command, Some(from)))
 }
 
@@ -220,7 +222,7 @@ pub fn sets_time_back(bytes: &[u8]) -> bool {
         let mut from = Reader::new(bytes);
         let kind = from.byte("a kind")?;
         from.byte("a version")?;
-        if kind == COMMAND_WITH_ADDRESS {
+        if kind == Addressed::KIND {
             IpAddr::read(&mut from)?;
         }
         Ok::<_, Malformed>([from.byte("a tag")?, from.byte("a tag")?])

@@ -102,8 +102,9 @@ use crate::record::{
     PublicUrls, RootRecord, RootRotation, TokenRecord, Webhook,
 };
 use crate::store::{StoreError, Table, View};
+use crate::tables::audit::AUDIT;
 use crate::tables::cluster::{
-    AUDIT, CHANGES, CONSTANTS, COUNTERS, FEATURES, LAST_BACKUP, LIFE_CYCLE, PUBLIC_URLS, RESUMED,
+    CHANGES, CONSTANTS, COUNTERS, FEATURES, LAST_BACKUP, LIFE_CYCLE, PUBLIC_URLS, RESUMED,
 };
 use crate::tables::issuers::ISSUERS;
 use crate::tables::managers::{COMPROMISES, MANAGERS};

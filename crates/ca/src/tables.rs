@@ -1,8 +1,9 @@
 //! Typed rows. Each kind of row is declared once with [`rows`], with its key and its value.
 
-pub(crate) mod adopted;
 pub(crate) mod apps;
+pub(crate) mod audit;
 pub(crate) mod blocks;
+pub(crate) mod checklist;
 pub(crate) mod cluster;
 pub(crate) mod history;
 pub(crate) mod incidents;

@@ -15,7 +15,7 @@ use crate::read;
 use crate::record::{AdoptedCa, AdoptedCert, AdoptedIssuer, Event, RootRecord, RootRotation};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table};
-use crate::tables::adopted::{ADOPTED_CA, ADOPTED_CERTS, ADOPTED_ISSUERS};
+use crate::tables::roots::{ADOPTED_CA, ADOPTED_CERTS, ADOPTED_ISSUERS};
 
 pub(super) fn adopt(change_set: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<Reply, Abort> {
     change_set.require_active(&adopt.by)?;

@@ -19,7 +19,8 @@ use crate::record::{
 };
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
-use crate::tables::cluster::{AUDIT, AUDIT_HEAD, CHANGES, COUNTERS, LIFE_CYCLE};
+use crate::tables::audit::{AUDIT, AUDIT_HEAD};
+use crate::tables::cluster::{CHANGES, COUNTERS, LIFE_CYCLE};
 use crate::tables::nodes::{CERTS, CERTS_BY_KEY, REVOKED, REVOKED_BY_EXPIRY, REVOKED_KEY};
 use crate::tables::rules::ADMISSION_RULES;
 use crate::tables::tokens::{OPEN_TOKENS, SERVICE_TOKENS, TOKENS};
@@ -186,74 +187,6 @@ impl<'a> ChangeSet<'a> {
         self.audit.count + 1
     }
 
-    /// Writes an admission rule.
-    pub(crate) fn put_rule(&mut self, record: &crate::record::RuleRecord) {
-        self.put(ADMISSION_RULES.at(crate::record::AdmissionRule::id_of(&record.rule.name)), record);
-    }
-
-    /// Checks that the requesting identity is active. A command that was proposed before its sender was
-    /// revoked is refused (I10).
-    pub(crate) fn require_active(&self, by: &SpiffeId) -> Result<NodeRecord, Abort> {
-        let refuse = |why: &str| Refusal::NotPermitted { by: by.clone(), why: why.to_owned() };
-        let record = read::node(self.view, by)?.ok_or_else(|| refuse("it is not a node of the cluster"))?;
-        match record.state {
-            NodeState::Active => Ok(record),
-            NodeState::Revoked { .. } => Err(refuse("it was revoked").into()),
-        }
-    }
-
-    /// Checks that a manager sends the command.
-    pub(crate) fn require_manager(&self, by: &SpiffeId) -> Result<(), Abort> {
-        if self.require_active(by)?.identity.role == Role::Manager {
-            return Ok(());
-        }
-        let why = "only managers may do this".to_owned();
-        Err(Refusal::NotPermitted { by: by.clone(), why }.into())
-    }
-
-    /// Revokes one certificate, also for watchers.
-    pub(crate) fn revoke(&mut self, record: &CertRecord, reason: Reason) -> CertId {
-        let cert = record.cert;
-        let at = self.at;
-        let not_after = record.not_after;
-        let revocation = Revocation { cert, at, reason, not_after };
-        let record = CertRecord { revoked: Some((at, reason)), ..record.clone() };
-        self.put(CERTS.at(cert), &record);
-        self.put(CERTS_BY_KEY.at((REVOKED_KEY, record.key_hash)), &cert);
-        self.put_revocation(revocation);
-        cert
-    }
-
-    /// Records the revocation of a certificate of any kind, also for watchers.
-    pub(crate) fn put_revocation(&mut self, revocation: Revocation) {
-        self.put(REVOKED.at(revocation.cert), &revocation);
-        if replay::has_life_cycle(&self.cluster) {
-            self.put(REVOKED_BY_EXPIRY.at((revocation.not_after, revocation.cert)), &revocation);
-        }
-        self.change(Change::Revoked(revocation));
-    }
-
-    /// Writes a token for nodes.
-    pub(crate) fn put_token(&mut self, token: &TokenRecord) {
-        self.put(TOKENS.at(token.token), token);
-        self.index_token(token.expires_at, &token.token, token.is_live(self.at));
-    }
-
-    /// Writes a token for ACME accounts.
-    pub(crate) fn put_service_token(&mut self, token: &ServiceToken) {
-        self.put(SERVICE_TOKENS.at(token.token), token);
-        self.index_token(token.expires_at, &token.token, token.is_open(self.at));
-    }
-
-    /// Keeps the index of open tokens, so that no event reads all tokens ever made.
-    pub(crate) fn index_token(&mut self, expires_at: UnixTime, token: &TokenId, is_open: bool) {
-        match (replay::has_life_cycle(&self.cluster), is_open) {
-            (false, _) => {}
-            (true, true) => self.mark(OPEN_TOKENS.at((expires_at, token))),
-            (true, false) => self.delete(OPEN_TOKENS.at((expires_at, token))),
-        }
-    }
-
     /// Returns true if the cluster uses the feature `safe-defaults`. Earlier log entries replay without it (I2).
     pub(crate) fn has_safe_defaults(&self) -> Result<bool, StoreError> {
         read::uses(self.view, Feature::SafeDefaults)
@@ -301,5 +234,81 @@ impl<'a> ChangeSet<'a> {
             rows.push(Write::Put { table, key, value: self.audit.encode() });
         }
         rows
+    }
+}
+
+impl ChangeSet<'_> {
+    /// Writes an admission rule.
+    pub(crate) fn put_rule(&mut self, record: &crate::record::RuleRecord) {
+        self.put(ADMISSION_RULES.at(crate::record::AdmissionRule::id_of(&record.rule.name)), record);
+    }
+}
+
+impl ChangeSet<'_> {
+    /// Checks that the requesting identity is active. A command that was proposed before its sender was
+    /// revoked is refused (I10).
+    pub(crate) fn require_active(&self, by: &SpiffeId) -> Result<NodeRecord, Abort> {
+        let refuse = |why: &str| Refusal::NotPermitted { by: by.clone(), why: why.to_owned() };
+        let record = read::node(self.view, by)?.ok_or_else(|| refuse("it is not a node of the cluster"))?;
+        match record.state {
+            NodeState::Active => Ok(record),
+            NodeState::Revoked { .. } => Err(refuse("it was revoked").into()),
+        }
+    }
+
+    /// Checks that a manager sends the command.
+    pub(crate) fn require_manager(&self, by: &SpiffeId) -> Result<(), Abort> {
+        if self.require_active(by)?.identity.role == Role::Manager {
+            return Ok(());
+        }
+        let why = "only managers may do this".to_owned();
+        Err(Refusal::NotPermitted { by: by.clone(), why }.into())
+    }
+}
+
+impl ChangeSet<'_> {
+    /// Revokes one certificate, also for watchers.
+    pub(crate) fn revoke(&mut self, record: &CertRecord, reason: Reason) -> CertId {
+        let cert = record.cert;
+        let at = self.at;
+        let not_after = record.not_after;
+        let revocation = Revocation { cert, at, reason, not_after };
+        let record = CertRecord { revoked: Some((at, reason)), ..record.clone() };
+        self.put(CERTS.at(cert), &record);
+        self.put(CERTS_BY_KEY.at((REVOKED_KEY, record.key_hash)), &cert);
+        self.put_revocation(revocation);
+        cert
+    }
+
+    /// Records the revocation of a certificate of any kind, also for watchers.
+    pub(crate) fn put_revocation(&mut self, revocation: Revocation) {
+        self.put(REVOKED.at(revocation.cert), &revocation);
+        if replay::has_life_cycle(&self.cluster) {
+            self.put(REVOKED_BY_EXPIRY.at((revocation.not_after, revocation.cert)), &revocation);
+        }
+        self.change(Change::Revoked(revocation));
+    }
+}
+
+impl ChangeSet<'_> {
+    /// Writes a token for nodes.
+    pub(crate) fn put_token(&mut self, token: &TokenRecord) {
+        self.put(TOKENS.at(token.token), token);
+        self.index_token(token.expires_at, &token.token, token.is_live(self.at));
+    }
+
+    /// Writes a token for ACME accounts.
+    pub(crate) fn put_service_token(&mut self, token: &ServiceToken) {
+        self.put(SERVICE_TOKENS.at(token.token), token);
+        self.index_token(token.expires_at, &token.token, token.is_open(self.at));
+    }
+
+    /// Keeps the index of open tokens, so that no event reads all tokens ever made.
+    pub(crate) fn index_token(&mut self, expires_at: UnixTime, token: &TokenId, is_open: bool) {
+        match (replay::has_life_cycle(&self.cluster), is_open) {
+            (false, _) => {}
+            (true, true) => self.mark(OPEN_TOKENS.at((expires_at, token))),
+            (true, false) => self.delete(OPEN_TOKENS.at((expires_at, token))),
+        }
     }
 }

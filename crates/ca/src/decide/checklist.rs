@@ -13,7 +13,7 @@ use crate::record::{
     BlockTarget, Cause, Compromise, Event, LifeCycleEvent, OpenTask, RootRotation, Task, Withdrawal,
 };
 use crate::refusal::Refusal;
-use crate::tables::incidents::TASKS;
+use crate::tables::checklist::TASKS;
 use crate::tables::roots::REVOKED_SIGNATURES;
 use crate::tables::{Row, Slash};
 

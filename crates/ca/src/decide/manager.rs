@@ -2,7 +2,7 @@
 //!
 //! These records determine the members; the Raft membership follows them, never the reverse.
 
-use certus_pki::{Change, Feature, Grant, Reason, Role, Sha256, SpiffeId, host_port};
+use certus_pki::{CertId, Change, Feature, Grant, Reason, Role, Sha256, SpiffeId, host_port};
 
 use super::genesis::{acceptable_issuer, put_issuer};
 use super::revoke::active_node;
@@ -125,37 +125,59 @@ pub(super) fn promote(
     Ok(Reply::Promoted { member })
 }
 
-/// Removes a manager in one revision: revokes the node, ends the membership and, if its keys may have leaked,
-/// distrusts its issuers.
-pub(super) fn remove(
+/// Removes a manager in one revision: revokes the node, and ends the membership.
+pub(super) fn remove(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -> Result<Reply, Abort> {
+    let certs = revoke_manager(change_set, node, Reason::CessationOfOperation, by)?;
+    end_membership(change_set, node, certs, false, by)
+}
+
+/// Removes a manager whose keys may have leaked, and distrusts its issuers in the same revision.
+pub(super) fn remove_compromised(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
-    compromised: bool,
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
+    let certs = revoke_manager(change_set, node, Reason::KeyCompromise, by)?;
+    if replay::has_life_cycle(&change_set.cluster) {
+        let compromise = contain_compromise(change_set, node, by)?;
+        change_set.put(COMPROMISES.at(node), &compromise);
+    } else if let Some(manager) = read::manager(change_set.view, node)? {
+        distrust(change_set, &manager.issuers)?;
+        service::distrust_issuers(change_set, node, change_set.at)?;
+    }
+    end_membership(change_set, node, certs, true, by)
+}
+
+/// Revokes the node of a manager, unless it is the last one.
+fn revoke_manager(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    reason: Reason,
+    by: &SpiffeId,
+) -> Result<Vec<CertId>, Abort> {
     change_set.require_active(by)?;
     if node.role != Role::Manager {
         return Err(Refusal::NotAManager { node: node.clone() }.into());
     }
     let record = active_node(change_set, node)?;
     check_not_last(change_set.view, &record)?;
-    let reason = if compromised { Reason::KeyCompromise } else { Reason::CessationOfOperation };
-    let certs = withdraw::node(change_set, &record, reason)?;
+    withdraw::node(change_set, &record, reason)
+}
+
+/// Completes the removal of a manager whose certificates `certs` are revoked.
+fn end_membership(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    certs: Vec<CertId>,
+    compromised: bool,
+    by: &SpiffeId,
+) -> Result<Reply, Abort> {
     let manager = read::manager(change_set.view, node)?;
-    if compromised && replay::has_life_cycle(&change_set.cluster) {
-        let compromise = contain_compromise(change_set, node, by)?;
-        change_set.put(COMPROMISES.at(node), &compromise);
-    }
     if let Some(manager) = &manager {
-        if compromised && !replay::has_life_cycle(&change_set.cluster) {
-            distrust(change_set, &manager.issuers)?;
-            service::distrust_issuers(change_set, node, change_set.at)?;
-        }
         put(change_set, &ManagerRecord { removed_at: Some(change_set.at), ..manager.clone() });
     }
     super::life_cycle::misuse::forget_manager(change_set, node)?;
-    let event = Event::ManagerRemoved { node: node.clone(), compromised };
-    change_set.audit(Some(by.clone()), event, None);
+    change_set.audit(Some(by.clone()), Event::ManagerRemoved { node: node.clone(), compromised }, None);
     let member = manager.map(|manager| manager.member);
     Ok(Reply::ManagerRemoved { member, certs, revision: change_set.next_revision() })
 }
@@ -244,7 +266,7 @@ pub(super) fn record_issuer(
         }
         issuers.push(issuer);
         manager.issuers = issuers;
-        put(change_set, &manager);
+        change_set.put(MANAGERS.at(manager.member), &manager);
     }
     Ok(())
 }

@@ -19,12 +19,11 @@ use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerPurpose,
 use crate::record::{AdmissionRule, AuditRecord, Selection, Suspendable, Task};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, View};
-use crate::tables::adopted::{ADOPTED_CA, ADOPTED_CERTS};
 use crate::tables::apps::{ACCOUNTS, SERVICE_CERTS, SUSPENDED_ACCOUNTS, WORKLOAD_RULES};
 use crate::tables::issuers::{ISSUERS, SERVICE_ISSUERS, UNRECORDED_DISTRUSTED};
 use crate::tables::managers::MANAGERS;
 use crate::tables::nodes::{CERTS, NODES, REVOKED};
-use crate::tables::roots::{ROOT_ROTATION, ROOT_SIGNATURES, ROOTS};
+use crate::tables::roots::{ADOPTED_CA, ADOPTED_CERTS, ROOT_ROTATION, ROOT_SIGNATURES, ROOTS};
 use crate::tables::rules::ADMISSION_RULES;
 use crate::tables::tokens::{SERVICE_TOKENS, TOKENS};
 use crate::tables::{Rows, decode};

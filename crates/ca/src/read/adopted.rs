@@ -8,7 +8,7 @@ use super::issuers::parse;
 use super::page::{Cursor, Page, page_of};
 use crate::record::{AdoptedCa, AdoptedCert, AdoptedIssuer};
 use crate::store::{StoreError, Table, View};
-use crate::tables::adopted::{ADOPTED_CA, ADOPTED_CERTS, ADOPTED_ISSUERS};
+use crate::tables::roots::{ADOPTED_CA, ADOPTED_CERTS, ADOPTED_ISSUERS};
 
 /// Returns the CA outside the cluster whose certificates nodes accept, if there is one.
 pub fn adopted_ca(view: &dyn View) -> Result<Option<AdoptedCa>, StoreError> {

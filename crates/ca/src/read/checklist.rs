@@ -5,7 +5,7 @@ use certus_pki::UnixTime;
 use crate::limits::FORMER_ROOTS_MAX;
 use crate::record::OpenTask;
 use crate::store::{StoreError, View};
-use crate::tables::incidents::TASKS;
+use crate::tables::checklist::TASKS;
 
 /// Returns true if the next rotation makes URLs useless that work now. Managers present only a few former roots, and a URL
 /// pins one.

@@ -8,7 +8,7 @@ use crate::format::Document;
 use crate::read::page::{Cursor, Page, page, page_of};
 use crate::record::{AuditRecord, CertRecord, DueNode, NodeRecord, NodeState, TokenRecord};
 use crate::store::{StoreError, Table, View};
-use crate::tables::cluster::{AUDIT, AUDIT_HEAD};
+use crate::tables::audit::{AUDIT, AUDIT_HEAD};
 use crate::tables::issuers::ISSUERS;
 use crate::tables::nodes::{CERTS, CERTS_BY_EXPIRY, CERTS_BY_NODE, DUE, NODES};
 use crate::tables::tokens::TOKENS;

@@ -11,9 +11,9 @@ use crate::record::{
     AdoptedCert, NodeRecord, NodeState, Selection, ServiceAccount, ServiceCert, ServiceHolder,
 };
 use crate::store::{StoreError, View};
-use crate::tables::adopted::ADOPTED_CERTS;
 use crate::tables::apps::{ACCOUNTS, SERVICE_CERTS_BY_EXPIRY};
 use crate::tables::nodes::{DUE, NODES};
+use crate::tables::roots::ADOPTED_CERTS;
 use crate::tables::{Slash, deadline_and_node};
 
 /// The kinds of holders. Exhaustive on purpose: every event must handle a new one.

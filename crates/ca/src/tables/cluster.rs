@@ -1,10 +1,10 @@
-//! The rows of the cluster as a whole, and its audit log.
+//! The rows of the cluster as a whole.
 
 use certus_pki::Delta;
 
 use super::rows;
-use crate::record::meta::{AuditHead, ClusterConstants, Counters, FeaturesInUse};
-use crate::record::{AuditRecord, LifeCycleState, PublicUrls, Since, TimeCorrection};
+use crate::record::meta::{ClusterConstants, Counters, FeaturesInUse};
+use crate::record::{LifeCycleState, PublicUrls, Since, TimeCorrection};
 
 rows! {
     CONSTANTS: ClusterConstants = "founding";
@@ -17,8 +17,6 @@ rows! {
     CHANGES[u64]: Delta = Table::Changes;
     /// By the revision at which a single manager continued: the counters before that.
     RESUMED[u64]: Counters = "resumed/";
-    AUDIT_HEAD: AuditHead = "audit";
-    AUDIT[u64]: AuditRecord = Table::Audit;
     /// By the number of their audit record.
     TIME_CORRECTIONS[u64]: TimeCorrection = "time correction/";
     LAST_BACKUP: Since = "last backup";

@@ -1,7 +1,7 @@
 //! The rows of incidents, suspensions and the checklist.
 
 use super::{Slash, keys, rows};
-use crate::record::{Credential, Incident, OpenTask, Suspension};
+use crate::record::{Credential, Incident, Suspension};
 use crate::tables::apps::{ACCOUNTS, WORKLOAD_RULES};
 use crate::tables::rules::ADMISSION_RULES;
 
@@ -9,8 +9,6 @@ rows! {
     INCIDENTS[u64]: Incident = "incident/";
     /// By the number of the incident.
     SUSPENSIONS[Slash<Credential>, u64]: Suspension = "suspension/";
-    /// By name, and by whether the cause is planned.
-    TASKS[Slash<String>, bool]: OpenTask = "task/";
 }
 
 keys! {

@@ -1,9 +1,11 @@
 //! The rows of roots, and of their signatures by an external root CA.
 
-use certus_pki::{Epoch, Sha256, SpiffeId};
+use certus_pki::{CertId, Epoch, Sha256, SpiffeId};
 
 use super::rows;
-use crate::record::{ChainRoot, RootPlace, RootRecord, RootRotation, RootSignatures};
+use crate::record::{
+    AdoptedCa, AdoptedCert, AdoptedIssuer, ChainRoot, RootPlace, RootRecord, RootRotation, RootSignatures,
+};
 
 rows! {
     ROOTS[Sha256]: RootRecord = Table::Roots;
@@ -24,4 +26,8 @@ rows! {
     REVOKED_SIGNATURES[Sha256]: () = "revoked signature/";
     /// The signatures whose expiry has changed the chains.
     EXPIRED_SIGNATURES[Sha256]: () = "expired signature/";
+    ADOPTED_CA: AdoptedCa = "adopted ca";
+    ADOPTED_CERTS[CertId]: AdoptedCert = "adopted cert/";
+    /// The imported CAs whose CRLs the cluster publishes.
+    ADOPTED_ISSUERS[Sha256]: AdoptedIssuer = "adopted issuer/";
 }

@@ -7,7 +7,6 @@ use crate::record::{
     AdmissionRule, Allowance, LostId, Remainder, RevokedHolders, RuleRecord, TokenRecord, Withdrawal,
 };
 use crate::store::{StoreError, Table, View};
-use crate::tables::adopted::ADOPTED_CA;
 use crate::tables::apps::{ACCOUNTS, WORKLOAD_RULES};
 use crate::tables::blocks::{BLOCKS, LOST_IDS, NAME_SOURCES};
 use crate::tables::cluster::{CONSTANTS, LIFE_CYCLE};
@@ -15,7 +14,9 @@ use crate::tables::incidents::SUSPENSIONS;
 use crate::tables::issuers::{ISSUER_CERTS, ISSUER_ENDS, ISSUERS, SERVICE_ISSUERS, UNRECORDED_DISTRUSTED};
 use crate::tables::journal::REVOKED_HOLDERS;
 use crate::tables::nodes::NODES;
-use crate::tables::roots::{FORMER_ROOTS, REVOKED_SIGNATURES, ROOT_ROTATION, ROOTS, SIGNATURES_REMOVED};
+use crate::tables::roots::{
+    ADOPTED_CA, FORMER_ROOTS, REVOKED_SIGNATURES, ROOT_ROTATION, ROOTS, SIGNATURES_REMOVED,
+};
 use crate::tables::rules::ADMISSION_RULES;
 use crate::tables::settings::{POLICY, ROLE_IN_SUBJECT};
 use crate::tables::tokens::{SERVICE_TOKENS, TERMS, TOKEN_OPTIONS, TOKENS};

@@ -125,7 +125,8 @@ fn revoke_missed_services(change_set: &mut ChangeSet<'_>, from: UnixTime) -> Res
 /// The rows of all subjects.
 pub(crate) fn declared_rows() -> impl Iterator<Item = Declared> {
     let subjects = [
-        crate::tables::adopted::DECLARED,
+        crate::tables::audit::DECLARED,
+        crate::tables::checklist::DECLARED,
         crate::tables::apps::DECLARED,
         crate::tables::blocks::DECLARED,
         crate::tables::cluster::DECLARED,

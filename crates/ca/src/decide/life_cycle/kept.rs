@@ -11,8 +11,8 @@ use crate::plan::{self, Abort, require_grant};
 use crate::read::{self, replay};
 use crate::record::{AdoptedCert, Cause, CertRecord, IssueReason, JournalEntry, NodeRecord, Withdrawal};
 use crate::refusal::Refusal;
-use crate::tables::adopted::ADOPTED_CERTS;
 use crate::tables::issuers::{ABANDONED_ISSUERS, UNRECORDED_DISTRUSTED};
+use crate::tables::roots::ADOPTED_CERTS;
 
 /// Adds a worker's report to the journal, so that it outlasts the worker, this manager and another restore.
 pub(super) fn record_report(
