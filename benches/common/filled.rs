@@ -78,7 +78,7 @@ impl Filler {
         // The store in the directory of the manager.
         let storage = Storage::in_directory(&cluster.data_dir("m1").join("manager").join("store"))?;
         let replica = Replica::<CaMachine>::open(storage, clock).await?;
-        let issuers = certus_ca::issuers(&replica.view()?)?;
+        let issuers = certus_ca::node_issuers(&replica.view()?)?;
         let issuer = Issuer::from_der(&issuers.first().ok_or("no issuer")?.der)?;
         let stand_in = StandIn::of(&issuer)?;
         Ok(Filler { replica, issuer, stand_in, operator })
@@ -86,7 +86,7 @@ impl Filler {
 
     /// Creates a token for `uses` nodes, and returns the hash of its secret.
     pub(super) async fn token(&self, batch: usize, uses: usize) -> Result<Sha256, Failure> {
-        let root = certus_ca::roots(&self.replica.view()?)?.first().ok_or("no root")?.key_hash;
+        let root = certus_ca::all_roots(&self.replica.view()?)?.first().ok_or("no root")?.key_hash;
         let mut secret = [7; JoinToken::HALF];
         secret[..8].copy_from_slice(&u64::try_from(batch)?.to_be_bytes());
         let secret_hash = JoinToken::new(secret, &root).secret_hash();

@@ -3,45 +3,26 @@
 //! A decision is a value: the reply and the rows to write. A refusal writes only the audit record of an
 //! authenticated client's attempt (I8), and nothing for an unauthenticated one (I6).
 
-mod admit;
-mod adopt;
-mod block;
-mod change_set;
-mod checklist;
-mod feature;
+pub(crate) mod feature;
 mod genesis;
-mod incident;
-mod journal;
 mod life_cycle;
-mod manager;
-mod overlay;
-mod policy;
-mod restore;
-mod resume;
-mod revoke;
-mod root;
-mod root_rotation;
+mod migration;
 mod service;
-mod token;
-mod withdraw;
-mod withdrawal_rows;
 
 use std::net::IpAddr;
 
 use certus_pki::{Certificate, UnixTime};
+use certus_subjects::audit::Event;
+use certus_subjects::decision::{Abort, ChangeSet, Refusal, Reply, initialised_cluster, separate_refusal};
+use certus_subjects::history::History;
+use certus_subjects::nodes::{self, Target};
+use certus_subjects::store::{Store, StoreError, View};
+use certus_subjects::tables::Write;
+use certus_subjects::{cluster, issuers, journal, managers, roots, settings, tokens};
 
-use crate::command::{Command, LifeCycleCommand, Reply, Target};
-use crate::plan::{Abort, initialised_cluster, separate_refusal};
-use crate::read::history::History;
-use crate::record::Event;
-use crate::refusal::Refusal;
-use crate::store::{Store, StoreError, Table, View};
-
-pub(crate) use change_set::ChangeSet;
-#[cfg(test)]
-pub(crate) use life_cycle::clock::declared_rows;
-pub(crate) use overlay::Overlay;
-pub use policy::amendment::names_of_token;
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::{incidents, restore};
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,27 +31,6 @@ pub struct Decision {
     pub reply: Result<Reply, Refusal>,
     /// The writes, in order.
     pub writes: Vec<Write>,
-}
-
-/// A write to one row.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Write {
-    /// Sets a value.
-    Put {
-        /// The table.
-        table: Table,
-        /// The key.
-        key: Vec<u8>,
-        /// The value.
-        value: Vec<u8>,
-    },
-    /// Removes a row.
-    Delete {
-        /// The table.
-        table: Table,
-        /// The key.
-        key: Vec<u8>,
-    },
 }
 
 /// Decides on `command` at `at` without changing anything. The time is never earlier than that of the last
@@ -146,8 +106,8 @@ pub(crate) fn execute(
     change_set.from = from;
     change_set.is_preview = is_preview;
     let mut reply = carry_out(&mut change_set, command)?;
-    adopt::distrust_if_exposed(&mut change_set, command)?;
-    checklist::note(&mut change_set, command, &reply)?;
+    incidents::distrust_if_exposed(&mut change_set, command)?;
+    incidents::note_tasks(&mut change_set, command, &reply)?;
     if !repeats_history(command) {
         journal::note_withdrawals(&mut change_set)?;
     }
@@ -183,44 +143,44 @@ fn carry_out(change_set: &mut ChangeSet<'_>, command: &Command) -> Result<Reply,
             }
             Reply::Done { revision: change_set.next_epoch().revision }
         }
-        Command::CreateToken(create) => token::create(change_set, create)?,
-        Command::RevokeToken { token, by } => token::revoke(change_set, token, by)?,
-        Command::Admit { request, planned_at, der } => admit::admit(change_set, request, *planned_at, der)?,
-        Command::Renew { request, planned_at, der } => admit::renew(change_set, request, *planned_at, der)?,
-        Command::Revoke { target, reason, by } => revoke::revoke(change_set, target, *reason, by)?,
-        Command::Direct { node, directive, by } => revoke::direct(change_set, node, *directive, by)?,
-        Command::AddIssuer { der, by } => genesis::add_issuer(change_set, der, by)?,
-        Command::RegisterManager(registration) => manager::register(change_set, registration, &[])?,
+        Command::CreateToken(create) => tokens::create(change_set, create)?,
+        Command::RevokeToken { token, by } => tokens::revoke_token(change_set, token, by)?,
+        Command::Admit { request, planned_at, der } => nodes::admit(change_set, request, *planned_at, der)?,
+        Command::Renew { request, planned_at, der } => nodes::renew(change_set, request, *planned_at, der)?,
+        Command::Revoke { target, reason, by } => nodes::revoke_target(change_set, target, *reason, by)?,
+        Command::Direct { node, directive, by } => nodes::direct(change_set, node, *directive, by)?,
+        Command::AddIssuer { der, by } => issuers::add_issuer(change_set, der, by)?,
+        Command::RegisterManager(registration) => managers::register(change_set, registration, &[])?,
         Command::RegisterManagerWithFeatures { registration, features } => {
-            manager::register(change_set, registration, features)?
+            managers::register(change_set, registration, features)?
         }
         Command::UseFeature { feature, members, by } => {
             feature::use_feature(change_set, feature, members, by)?
         }
-        Command::SetManagerAddress { node, address } => manager::set_address(change_set, node, address)?,
-        Command::Promote { node, by } => manager::promote(change_set, node, by)?,
-        Command::RemoveManager { node, compromised: false, by } => manager::remove(change_set, node, by)?,
+        Command::SetManagerAddress { node, address } => managers::set_address(change_set, node, address)?,
+        Command::Promote { node, by } => managers::promote(change_set, node, by)?,
+        Command::RemoveManager { node, compromised: false, by } => managers::remove(change_set, node, by)?,
         Command::RemoveManager { node, compromised: true, by } => {
-            manager::remove_compromised(change_set, node, by)?
+            incidents::remove_compromised(change_set, node, by)?
         }
-        Command::DistrustIssuers { member, by } => manager::distrust_issuers(change_set, *member, by)?,
-        Command::TakeRootOffline { root, by } => root::take_offline(change_set, root, by)?,
+        Command::DistrustIssuers { member, by } => managers::distrust_issuers(change_set, *member, by)?,
+        Command::TakeRootOffline { root, by } => roots::take_offline(change_set, root, by)?,
         Command::BringRootOnline { root, key_sealed, by } => {
-            root::bring_online(change_set, root, key_sealed, by)?
+            roots::bring_online(change_set, root, key_sealed, by)?
         }
-        Command::RotateRoot(rotate) => root_rotation::begin(change_set, rotate)?,
-        Command::FinishRootRotation { signing, by } => root_rotation::finish(change_set, signing, by)?,
-        Command::UndoRootRotation { signing, by } => root_rotation::undo(change_set, signing, by)?,
-        Command::AdoptCa(adopt) => adopt::adopt(change_set, adopt)?,
-        Command::AdoptIssuer { issuer, by } => adopt::adopt_issuer(change_set, issuer, by)?,
-        Command::DistrustAdoptedCa { by } => adopt::distrust(change_set, by)?,
-        Command::SetPolicy { policy, by } => policy::set(change_set, *policy, by)?,
-        Command::SetPublicUrl { url, by } => policy::set_public_url(change_set, url.as_ref(), by)?,
-        Command::SetGrant { node, grant, by } => policy::set_grant(change_set, node, *grant, by)?,
+        Command::RotateRoot(rotate) => roots::begin_rotation(change_set, rotate)?,
+        Command::FinishRootRotation { signing, by } => roots::finish_rotation(change_set, signing, by)?,
+        Command::UndoRootRotation { signing, by } => roots::undo_rotation(change_set, signing, by)?,
+        Command::AdoptCa(adopt) => roots::adopt(change_set, adopt)?,
+        Command::AdoptIssuer { issuer, by } => roots::adopt_issuer(change_set, issuer, by)?,
+        Command::DistrustAdoptedCa { by } => roots::distrust_adopted(change_set, by)?,
+        Command::SetPolicy { policy, by } => settings::set_policy(change_set, *policy, by)?,
+        Command::SetPublicUrl { url, by } => settings::set_public_url(change_set, url.as_ref(), by)?,
+        Command::SetGrant { node, grant, by } => nodes::set_grant(change_set, node, *grant, by)?,
         Command::Restore { made_at, by } => restore::begin_next(change_set, Some(*made_at), by)?,
         Command::Recover { by } => restore::begin_next(change_set, None, by)?,
         Command::LifeCycle(command) => life_cycle::execute(change_set, command)?,
-        Command::Resume { by } => resume::resume(change_set, by)?,
+        Command::Resume { by } => restore::resume(change_set, by)?,
         Command::RevokeUnrecorded { cert, reason, by } => {
             restore::revoke_unrecorded(change_set, cert, *reason, by)?
         }
@@ -264,7 +224,7 @@ fn audit_refusal(
             return refused
                 .map_or(Ok(Vec::new()), |command| audit_refusal(view, at, &command, from, refusal));
         }
-        Command::CreateToken(create) => token::creation_event(view, create)?,
+        Command::CreateToken(create) => tokens::creation_event(view, create)?,
         Command::RevokeToken { token, .. } => Event::TokenRevoked { token: *token },
         Command::Renew { request, .. } => Event::Renewed { from: request.from, cert: None },
         Command::Revoke { target: Target::Node(node), reason, .. } => {
@@ -276,10 +236,10 @@ fn audit_refusal(
         Command::Direct { node, directive, .. } => {
             Event::Directed { node: node.clone(), directive: *directive }
         }
-        Command::AddIssuer { der, .. } => genesis::issuer_added(der),
+        Command::AddIssuer { der, .. } => issuers::issuer_added(der),
         Command::RegisterManager(registration)
         | Command::RegisterManagerWithFeatures { registration, .. } => {
-            manager::refused_registration(registration)
+            managers::refused_registration(registration)
         }
         Command::UseFeature { feature, .. } => Event::FeatureUsed { feature: feature.clone() },
         Command::SetManagerAddress { node, .. } => Event::ManagerAddressSet { node: node.clone() },
@@ -298,17 +258,17 @@ fn audit_refusal(
         }
         Command::FinishRootRotation { signing, .. } => Event::RootRotationFinished { root: *signing },
         Command::UndoRootRotation { signing, .. } => Event::RootRotationUndone { root: *signing },
-        Command::AdoptCa(adopt) => adopt::adoption_event(adopt),
-        Command::AdoptIssuer { issuer, .. } => adopt::issuer_event(issuer),
+        Command::AdoptCa(adopt) => roots::adoption_event(adopt),
+        Command::AdoptIssuer { issuer, .. } => roots::adopted_issuer_event(issuer),
         Command::DistrustAdoptedCa { .. } => Event::AdoptedCaDistrusted { root: None },
-        Command::SetPolicy { policy, .. } => policy::change_event(view, *policy)?,
+        Command::SetPolicy { policy, .. } => settings::policy_event(view, *policy)?,
         Command::SetPublicUrl { url, .. } => Event::PublicUrlChanged { url: url.clone() },
         Command::SetGrant { node, grant, .. } => Event::GrantChanged { node: node.clone(), grant: *grant },
         Command::Restore { made_at, .. } => restore::refusal_event(view, Some(*made_at))?,
         Command::Recover { .. } => restore::refusal_event(view, None)?,
         Command::LifeCycle(command) => life_cycle::event(view, command)?,
         Command::Resume { .. } => {
-            let from = crate::read::epoch(view)?;
+            let from = cluster::epoch(view)?;
             Event::Resumed { from, to: from }
         }
         Command::RevokeUnrecorded { cert, reason, .. } => {

@@ -1,182 +1,20 @@
-//! The persisted encoding of the log's commands and of the tables.
-//!
-//! A value consists of a tag for its kind, a version, and its fields in order: numbers are big-endian with a
-//! fixed width, strings and lists have a 32-bit length prefix, enums have a one-byte tag. Tags are never
-//! reused. A record grows by optional fields at its end, and each raises its version. `tests/golden/` contains an example
-//! of every kind, written by the first release.
-
-mod codec;
-mod pki_types;
-mod rules;
+//! The persisted encoding of the log's commands, and of the records that leave a manager.
 
 use std::net::IpAddr;
 
-pub(crate) use certus_derive::Persist;
-use certus_pki::UnixTime;
-pub(crate) use codec::{Persist, Reader, Writer};
+use certus_subjects::audit::AuditRecord;
+use certus_subjects::decision::{Refusal, Reply};
+use certus_subjects::issuers::IssuerRecord;
+use certus_subjects::journal::{JournalEntry, Receipt};
+use certus_subjects::managers::ManagerRecord;
+use certus_subjects::nodes::{CertRecord, NodeRecord};
+use certus_subjects::roots::RootRecord;
+use certus_subjects::tokens::TokenRecord;
 
-use crate::command::{Command, Reply};
-use crate::record::{
-    AuditRecord, CertRecord, IssuerRecord, JournalEntry, ManagerRecord, NodeRecord, Receipt, RootRecord,
-    TokenRecord,
-};
-use crate::refusal::Refusal;
+use crate::command::Command;
 
-/// Bytes that this version cannot decode.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
-    /// The bytes end too early.
-    #[error("the bytes end before {what}")]
-    Short {
-        /// The missing field.
-        what: &'static str,
-    },
-    /// Data follow the end of the value.
-    #[error("{bytes} bytes too many")]
-    Long {
-        /// The number of remaining bytes.
-        bytes: usize,
-    },
-    /// The value has another kind.
-    #[error("expected a value of kind {expected}, found {actual}")]
-    Kind {
-        /// The expected kind.
-        expected: u8,
-        /// The actual kind.
-        actual: u8,
-    },
-    /// The value has another version.
-    #[error("expected version {expected} of kind {kind}, found {actual}")]
-    Version {
-        /// The kind.
-        kind: u8,
-        /// The expected version.
-        expected: u8,
-        /// The actual version.
-        actual: u8,
-    },
-    /// An unknown tag of an enum.
-    #[error("{actual} is not a {what}")]
-    UnknownTag {
-        /// The enum.
-        what: &'static str,
-        /// The tag.
-        actual: u8,
-    },
-    /// A length above its limit.
-    #[error("the length of {what} is {actual}, at most {max} is allowed")]
-    TooLong {
-        /// The field.
-        what: &'static str,
-        /// The limit.
-        max: usize,
-        /// The actual length.
-        actual: usize,
-    },
-    /// A value that is invalid for its type.
-    #[error("not a {what}: {why}")]
-    Value {
-        /// The type.
-        what: &'static str,
-        /// The reason.
-        why: String,
-    },
-}
-
-/// A complete value, prefixed by its kind and version. `#[record(…)]` derives it.
-pub(crate) trait Document: Persist {
-    /// The tag of the value's kind. Never reused.
-    const KIND: u8;
-    /// The newest version.
-    const VERSION: u8 = 1;
-    /// False if [`Document::set_back`] changes nothing.
-    const HAS_EVENTS: bool = false;
-
-    /// Returns the version that this value is written with: the oldest that can hold it.
-    fn version(&self) -> u8 {
-        Self::VERSION
-    }
-
-    /// Writes the fields that versions after the first have appended.
-    fn write_appended(&self, _: &mut Writer) {}
-
-    /// Reads the appended fields of a value with this version.
-    fn read_appended(&mut self, _: u8, _: &mut Reader<'_>) -> Result<(), Malformed> {
-        Ok(())
-    }
-
-    /// Moves the times of the events after the given time to that time.
-    fn set_back(&mut self, _: UnixTime) {}
-
-    /// Encodes the value.
-    fn encode(&self) -> Vec<u8> {
-        let mut out = Writer::default();
-        out.byte(Self::KIND);
-        out.byte(self.version());
-        self.write(&mut out);
-        self.write_appended(&mut out);
-        out.into_bytes()
-    }
-
-    /// Decodes a value; `bytes` must contain nothing else.
-    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (version, mut from) = Self::fields(bytes)?;
-        let mut value = Self::read(&mut from)?;
-        value.read_appended(version, &mut from)?;
-        from.end()?;
-        Ok(value)
-    }
-
-    /// Checks the kind and the version of an encoded value. Returns that version, and a reader of the fields.
-    fn fields(bytes: &[u8]) -> Result<(u8, Reader<'_>), Malformed> {
-        let mut from = Reader::new(bytes);
-        let kind = from.byte("a kind")?;
-        if kind != Self::KIND {
-            return Err(Malformed::Kind { expected: Self::KIND, actual: kind });
-        }
-        match from.byte("a version")? {
-            version if (1..=Self::VERSION).contains(&version) => Ok((version, from)),
-            actual => Err(Malformed::Version { kind, expected: Self::VERSION, actual }),
-        }
-    }
-}
-
-/// A field with the times of events.
-pub(crate) trait Times {
-    /// Moves the times after `to` to that time.
-    fn set_back(&mut self, to: UnixTime);
-}
-
-impl Times for UnixTime {
-    fn set_back(&mut self, to: UnixTime) {
-        *self = to.min(*self);
-    }
-}
-
-impl<T> Times for (UnixTime, T) {
-    fn set_back(&mut self, to: UnixTime) {
-        self.0.set_back(to);
-    }
-}
-
-impl<T: Times> Times for Option<T> {
-    fn set_back(&mut self, to: UnixTime) {
-        self.iter_mut().for_each(|value| value.set_back(to));
-    }
-}
-
-impl<T: Times> Times for Vec<T> {
-    fn set_back(&mut self, to: UnixTime) {
-        self.iter_mut().for_each(|value| value.set_back(to));
-    }
-}
-
-impl Document for Result<Reply, Refusal> {
-    const KIND: u8 = 0x04;
-}
-
-/// The tags of `LifeCycleCommand::SetTimeBack` in a command.
-const SET_TIME_BACK: [u8; 2] = [90, 100];
+pub use certus_subjects::format::Malformed;
+pub(crate) use certus_subjects::format::{Document, Persist, Reader, Writer};
 
 /// A command that is stored with its requester's IP address.
 #[derive(Persist)]
@@ -185,6 +23,40 @@ struct Addressed {
     from: IpAddr,
     command: Command,
 }
+
+macro_rules! public {
+    ($($encode:ident, $decode:ident, $type:ty, $what:literal;)*) => {$(
+        #[doc = concat!("Encodes ", $what, ".")]
+        pub fn $encode(value: &$type) -> Vec<u8> {
+            value.encode()
+        }
+
+        #[doc = concat!("Decodes ", $what, ".")]
+        pub fn $decode(bytes: &[u8]) -> Result<$type, Malformed> {
+            <$type>::decode(bytes)
+        }
+    )*};
+}
+
+public! {
+    encode_command, decode_command, Command, "a command";
+    encode_reply, decode_reply, Reply, "a reply";
+    encode_refusal, decode_refusal, Refusal, "a refusal";
+    encode_outcome, decode_outcome, Result<Reply, Refusal>, "a command's outcome";
+    encode_node, decode_node, NodeRecord, "a node's record";
+    encode_cert, decode_cert, CertRecord, "a certificate's record";
+    encode_token, decode_token, TokenRecord, "a token's record";
+    encode_issuer, decode_issuer, IssuerRecord, "an issuer's record";
+    encode_root, decode_root, RootRecord, "a root's record";
+    encode_manager, decode_manager, ManagerRecord, "a manager's record";
+    encode_audit, decode_audit, AuditRecord, "an audit record";
+    encode_entry, decode_entry, JournalEntry, "an entry of the journal";
+    encode_receipt, decode_receipt, Receipt, "a receipt";
+    encode_delta, decode_delta, certus_pki::Delta, "a delta";
+}
+
+/// The tags of `LifeCycleCommand::SetTimeBack` in a command.
+const SET_TIME_BACK: [u8; 2] = [90, 100];
 
 /// Encodes a command to be proposed, and checks that every replica can decode it. `from` is the requester's IP address;
 /// pass it only if the log uses [`Feature::RequestAddress`](certus_pki::Feature).
@@ -230,36 +102,5 @@ pub fn sets_time_back(bytes: &[u8]) -> bool {
     tags() == Ok(SET_TIME_BACK)
 }
 
-macro_rules! public {
-    ($($encode:ident, $decode:ident, $type:ty, $what:literal;)*) => {$(
-        #[doc = concat!("Encodes ", $what, ".")]
-        pub fn $encode(value: &$type) -> Vec<u8> {
-            value.encode()
-        }
-
-        #[doc = concat!("Decodes ", $what, ".")]
-        pub fn $decode(bytes: &[u8]) -> Result<$type, Malformed> {
-            <$type>::decode(bytes)
-        }
-    )*};
-}
-
-public! {
-    encode_command, decode_command, Command, "a command";
-    encode_reply, decode_reply, Reply, "a reply";
-    encode_refusal, decode_refusal, Refusal, "a refusal";
-    encode_outcome, decode_outcome, Result<Reply, Refusal>, "a command's outcome";
-    encode_node, decode_node, NodeRecord, "a node's record";
-    encode_cert, decode_cert, CertRecord, "a certificate's record";
-    encode_token, decode_token, TokenRecord, "a token's record";
-    encode_issuer, decode_issuer, IssuerRecord, "an issuer's record";
-    encode_root, decode_root, RootRecord, "a root's record";
-    encode_manager, decode_manager, ManagerRecord, "a manager's record";
-    encode_audit, decode_audit, AuditRecord, "an audit record";
-    encode_entry, decode_entry, JournalEntry, "an entry of the journal";
-    encode_receipt, decode_receipt, Receipt, "a receipt";
-    encode_delta, decode_delta, certus_pki::Delta, "a delta";
-}
-
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

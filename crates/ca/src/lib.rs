@@ -12,97 +12,94 @@
 mod command;
 mod decide;
 pub mod format;
-mod life_cycle;
-pub mod limits;
-mod list_plan;
-mod matching;
-mod plan;
-pub mod read;
-mod record;
-mod refusal;
-pub mod store;
-mod tables;
+mod incidents;
+mod restore;
 #[cfg(test)]
 mod tests;
+mod views;
 
-pub use command::{
-    AccountChange, AdoptCa, Amendment, BeginGeneration, Command, CreateServiceToken, CreateToken, Genesis,
-    IssueDecision, Issued, JoinRequest, LifeCycleCommand, ProofOutcome, RegisterManager, RenewRequest, Reply,
-    RotateRoot, RuleRequest, ServiceCommand, ServiceReply, ServiceRequest, Settings, Target, UnrecordedCert,
-    check_settings,
+pub use certus_subjects::apps::{
+    AccountChange, AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, OrderId, RuleId,
+    ServiceAccount, ServiceCert, ServiceCertFilter, ServiceDecision, ServiceHolder, ServiceProfile,
+    ServiceRequest, WorkloadRule, authorization, dependents_end, find_service_certs, has_lost_right,
+    has_successor, live_service_certs, name_proof, open_service_account, plan_service, proven_by,
+    serves_services, service_account, service_account_by_key, service_accounts, service_cert,
+    service_cert_of_order, service_certs, service_certs_called, service_certs_with_address, service_lifetime,
+    service_successor, workload_rules,
 };
-pub use decide::{Decision, Write, apply, apply_from, decide, names_of_token};
-pub use life_cycle::{
-    Acceptance, Circumstances, Effect, Effects, Notice, Outcome, Outstanding, Presence, RenewReason,
-    Standing, Standings, Step, Subject, Usage, checklist, dependents_to_renew, finish_waits_for, next_steps,
-    outstanding, preview, standing, steps_after_renewal,
+pub use certus_subjects::audit::{
+    AuditRecord, Event, LifeCycleEvent, ServiceEvent, after_audit_record, audit_end, audit_hash, before_last,
+    list_audit,
 };
-pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
-pub use matching::{
-    Candidate, Difference, Granted, NameSources, NoRule, Reach, Verdict, Wish, addresses_by_claim,
-    addresses_in, check_reach, check_rule, choose, claims_of_addresses, claims_shown, is_address, match_rule,
-    name_source,
+pub use certus_subjects::blocks::{
+    Absence, AddressClaims, Block, BlockTarget, NameSource, addresses, block, blocks_on, claims_with_address,
+    clients_with_address, has_lost_id, last_absence, last_shown, list_blocks, name_source, name_sources,
+    required_claims, rule_without_complete_logins, unmatched_addresses,
 };
-pub use plan::{
-    ServiceDecision, check_chain, distrust_unknown, open_service_account, plan_by_rule, plan_join,
-    plan_renew, plan_service, plan_token, plan_withdrawal, service_lifetime, unconfirmed,
+pub use certus_subjects::checklist::ends_urls;
+pub use certus_subjects::cluster::{
+    ClusterState, Deltas, NEWEST_STORE_FORMAT, PublicUrls, RestoredCopy, cluster_state, deltas_since, epoch,
+    features, had_expired, last_backup, public_url, restored_copy, revision, roots_changed_since,
+    store_format, uses, was_ahead_of,
 };
-pub use read::company::{
-    Company, CompanyState, NameLimits, company, current_roots, is_loopback,
-    is_revoked as is_signature_revoked, name_limits, names_outside, root_awaiting_lists, root_signatures,
-    rotation_loses_company, valid_signatures,
+pub use certus_subjects::decision::{
+    IssueDecision, Refusal, RenewalDenied, Reply, RuleRefusal, ServiceRefusal, ServiceReply,
 };
-pub use read::journal;
-pub use read::{
-    AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit, active_of_role,
-    all_issuers, compromise, grant_to_admit, handed_over_to, holders, holders_except_nodes,
-    live_service_certs, node_holder, open_tokens, permits, terms, unrecorded_distrusted, workload_rules,
+pub use certus_subjects::issuers::{
+    IssuerPurpose, IssuerRecord, IssuerState, IssuerView, ListingCa, ServiceIssuer, all_issuers, issuer,
+    issuer_chain, keys_to_share, list_is_due, listing_cas, lost_issuers, node_issuers, plan_lists,
+    service_issuer, shared_key, short_list_is_usable, unlisted, unrecorded_distrusted,
 };
-pub use read::{
-    CertFilter, CertOrder, Cursor, Deltas, ListingCa, NodeFilter, Page, RestoredCopy, Successor,
-    active_issuers, active_nodes, adopted_ca, adopted_cert, adopted_certs, adopted_issuer, adopted_issuers,
-    after_audit_record, audit, audit_end, audit_hash, before_last, bundle, bundle_at, cert, certs,
-    certs_by_serial, certs_like, cluster, deltas_since, due, epoch, features, find_adopted_certs, find_node,
-    had_expired, is_forgotten, issuer, issuer_chain, issuers, keys_to_share, last_backup, last_certs,
-    latest_cert, listing_cas, live_certs, lost_issuers, manager, managers, node, nodes, policy, public_url,
-    recovery_window, restored_copy, revision, revocation, root, root_place, root_rotation, roots,
-    roots_changed_since, shared_key, signing_root, state_hash, successor, token, tokens,
-    untrusted_adopted_issuers, was_ahead_of, webhook,
+pub use certus_subjects::journal::{
+    CertOrigin, JournalEntry, JournalRow, Receipt, Report, Restore, Withdrawal, Witness, unconfirmed,
 };
-pub use read::{Inheritance, inheritance};
-pub use read::{
-    NEWEST_STORE_FORMAT, addresses, block, blocks, blocks_on, claims_with_address, clients_with_address,
-    dependents_end, has_lost_id, has_lost_right, is_stolen, last_absence, last_cert_of, last_shown,
-    name_sources, required_claims, rule_without_complete_logins, store_format, unmatched_addresses,
+pub use certus_subjects::managers::{ManagerRecord, RegisterManager, all_managers, compromise, manager};
+pub use certus_subjects::nodes::{
+    CertFilter, CertOrder, CertRecord, Holder, HolderKind, Inheritance, IssueReason, JoinRequest, NodeFilter,
+    NodeRecord, NodeState, RenewRequest, Successor, Target, active_nodes, active_of_role, cert,
+    certs_by_serial, certs_like, due, find_node, holders, holders_except_nodes, inheritance, is_forgotten,
+    last_cert_of, last_certs, latest_cert, list_certs, list_nodes, live_certs, node, node_holder, plan_join,
+    plan_renew, revocation, successor,
 };
-pub use read::{
-    ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,
-    proven_by, serves_services, service_account, service_account_by_key, service_accounts, service_cert,
-    service_cert_of_order, service_certs, service_certs_called, service_certs_with_address, service_issuer,
-    service_issuers, service_successor, service_token, service_tokens, token_names, token_options,
+pub use certus_subjects::roots::{
+    AdoptCa, AdoptedCert, AdoptedIssuer, Company, CompanyState, NameLimits, RootPlace, RootRecord,
+    RootRotation, RootSignature, RotateRoot, adopted_ca, adopted_cert, adopted_certs, adopted_issuer,
+    adopted_issuers, all_roots, bundle, bundle_at, company, current_roots, find_adopted_certs, is_loopback,
+    is_signature_revoked, name_limits, names_outside, root, root_awaiting_lists, root_place, root_rotation,
+    root_signatures, rotation_loses_company, signing_root, untrusted_adopted_issuers, valid_signatures,
 };
-pub use read::{admission, admission_rule, admission_rules, admitted, is_transient};
-pub use read::{bare_id_certs, ends_urls, has_mixed_subjects, node_subject, subject_of, uses};
-pub use record::{
-    Absence, AddressClaims, Block, BlockTarget, Cause, Incident, LoginClient, NameSource, Suspendable,
+pub use certus_subjects::rules::{
+    Admission, AdmissionRule, Candidate, Condition, Difference, Granted, Login, LoginClient, NoRule, Reach,
+    RuleIssuer, RuleRecord, RuleRequest, TokenSubject, Verdict, Wish, addresses_by_claim, addresses_in,
+    admission, admission_rule, admission_rules, admitted, check_reach, check_rule, choose,
+    claims_of_addresses, claims_shown, is_address, is_transient, match_rule, plan_by_rule,
 };
-pub use record::{
-    AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, FailedProof, NameProof, OrderId,
-    ServiceAccount, ServiceCert, ServiceEvent, ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
+pub use certus_subjects::settings::{
+    Policy, Setting, Settings, Webhook, bare_id_certs, check_settings, has_mixed_subjects, node_subject,
+    policy, subject_of, webhook,
 };
-pub use record::{Admission, AdmissionRule, Condition, Login, RuleIssuer, RuleRecord, TokenSubject};
-pub use record::{
-    AdoptedCa, AdoptedCert, AdoptedIssuer, AuditRecord, CertRecord, ClusterState, DueNode, Event,
-    IssueReason, IssuerRecord, ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord,
-    RootRotation, Setting, TokenRecord,
+pub use certus_subjects::suspensions::{Credential, Permit, Suspendable, permits};
+pub use certus_subjects::tables::Cursor;
+pub use certus_subjects::tokens::{
+    AnyToken, CreateServiceToken, CreateToken, IpRange, Selection, ServiceToken, Terms, TokenName,
+    TokenOptions, TokenRecord, handed_over_to, list_tokens, names_of_token, open_tokens, plan_token,
+    service_token, service_tokens, terms, token, token_names, token_options,
 };
-pub use record::{
-    Allowance, CertOrigin, Hold, IssuerCert, JournalEntry, JournalRow, Receipt, Remainder, Report, Restore,
-    Withdrawal, Witness,
+pub use certus_subjects::{journal, limits, store};
+
+pub use command::amendment::Amendment;
+pub use command::life_cycle::{BeginGeneration, LifeCycleCommand};
+pub use command::service::ServiceCommand;
+pub use command::withdrawal::plan_withdrawal;
+pub use command::{Command, Genesis, UnrecordedCert};
+pub use decide::{Decision, apply, apply_from, decide};
+pub use restore::{check_chain, distrust_unknown};
+pub use views::checklist::{Circumstances, Step, checklist};
+pub use views::effects::preview;
+pub use views::finishing::{Usage, finish_waits_for};
+pub use views::outstanding::{Outstanding, outstanding};
+pub use views::report::{Effect, Effects, Outcome, Subject};
+pub use views::standing::{
+    Acceptance, Notice, RenewReason, Standing, Standings, dependents_to_renew, standing,
 };
-pub use record::{
-    Compromise, LifeCycleEvent, LifeCycleState, RootPlace, RootSignature, RuleId, Selection, Terms, Webhook,
-    WorkloadRule,
-};
-pub use record::{IpRange, TokenName, TokenNameError, TokenOptions};
-pub use refusal::{Refusal, RenewalDenied, RuleRefusal, ServiceRefusal};
+pub use views::steps::{Presence, next_steps, steps_after_renewal};

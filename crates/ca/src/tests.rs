@@ -1,6 +1,6 @@
 //! An in-memory cluster for this crate's tests: fixed times, sequential serials, real certificates.
 
-pub(crate) mod watched;
+mod watched;
 
 use std::cell::Cell;
 
@@ -8,16 +8,17 @@ use certus_pki::{
     CaPlan, CertId, ClusterName, Directive, Feature, Grant, Issuer, KeyType, Lifetime, NodeId, NodeSubject,
     PrivateKey, Reason, Role, Serial, Sha256, Signer, SpiffeId, TokenId, UnixTime, Validity, defaults,
 };
+use certus_subjects::cluster;
+use certus_subjects::decision::{IssueDecision, Issued, Refusal, Reply};
+use certus_subjects::managers::{self, RegisterManager};
+use certus_subjects::nodes::{JoinRequest, RenewRequest, Target, plan_join, plan_renew};
+use certus_subjects::settings::{self, Settings};
+use certus_subjects::store::MemStore;
+use certus_subjects::tokens::CreateToken;
+
+use crate::command::{Command, Genesis};
+use crate::decide::apply;
 use watched::{Watched, traces_compromise};
-
-use crate::store::MemStore;
-use crate::{
-    Command, CreateToken, Genesis, IssueDecision, Issued, JoinRequest, Refusal, RegisterManager,
-    RenewRequest, Reply, Settings, Target, apply, plan_join, plan_renew,
-};
-
-/// 2026-11-22 00:00:00Z.
-pub(crate) const START: UnixTime = UnixTime::from_secs(1_795_305_600);
 
 /// A minimal manager: it plans, signs and applies.
 pub(crate) struct World {
@@ -38,42 +39,6 @@ pub(crate) struct Node {
     pub(crate) cert: CertId,
 }
 
-pub(crate) fn key() -> PrivateKey {
-    PrivateKey::generate(KeyType::P256).ok().unwrap()
-}
-
-pub(crate) fn id(text: &str) -> NodeId {
-    text.parse().unwrap()
-}
-
-pub(crate) fn identity(role: Role, name: &str) -> SpiffeId {
-    SpiffeId { cluster: cluster(), role, id: id(name) }
-}
-
-pub(crate) fn worker(name: &str) -> SpiffeId {
-    identity(Role::Worker, name)
-}
-
-pub(crate) fn manager(name: &str) -> SpiffeId {
-    identity(Role::Manager, name)
-}
-
-pub(crate) fn operator() -> SpiffeId {
-    identity(Role::Client, "operator")
-}
-
-pub(crate) fn cluster() -> ClusterName {
-    "prod".parse().unwrap()
-}
-
-pub(crate) fn secret(number: u8) -> Sha256 {
-    Sha256::of(&[b's', number])
-}
-
-pub(crate) fn settings() -> Settings {
-    Settings { leaf_lifetime: defaults::LEAF_LIFETIME, issuer_lifetime: defaults::ISSUER_LIFETIME }
-}
-
 impl World {
     /// A cluster with all features, initialised at [`START`].
     pub(crate) fn initialised() -> World {
@@ -85,7 +50,8 @@ impl World {
     }
 
     pub(crate) fn use_features(&mut self, features: &[Feature]) {
-        let members = Vec::from_iter(crate::managers(&self.store).unwrap().iter().map(|one| one.member));
+        let members =
+            Vec::from_iter(managers::all_managers(&self.store).unwrap().iter().map(|one| one.member));
         for feature in features.iter().map(|feature| feature.name().to_owned()) {
             self.apply(&Command::UseFeature { feature, members: members.clone(), by: manager("m1") })
                 .unwrap();
@@ -144,7 +110,7 @@ impl World {
     pub(crate) fn apply(&mut self, command: &Command) -> Result<Reply, Refusal> {
         self.log.push((self.now, command.clone()));
         let is_migration = matches!(command, Command::UseFeature { .. });
-        let is_replayed = crate::features(&self.store).unwrap().len() < Feature::KNOWN.len();
+        let is_replayed = cluster::features(&self.store).unwrap().len() < Feature::KNOWN.len();
         let mut store = Watched { store: &mut self.store, has_read_audit: Cell::new(false) };
         let reply = apply(&mut store, self.now, command).unwrap();
         let may_read = is_migration || is_replayed || traces_compromise(command);
@@ -201,7 +167,7 @@ impl World {
         match admission {
             IssueDecision::New(plan) => {
                 let serial = self.serial();
-                let form = crate::node_subject(&self.store).unwrap();
+                let form = settings::node_subject(&self.store).unwrap();
                 self.issuer.sign_leaf(form, &plan, serial, &self.issuer_key).unwrap()
             }
             IssueDecision::Existing { der } => der,
@@ -276,7 +242,7 @@ impl World {
     }
 
     pub(crate) fn register(&mut self, registration: RegisterManager) -> Result<Reply, Refusal> {
-        let features = crate::features(&self.store).unwrap();
+        let features = cluster::features(&self.store).unwrap();
         self.apply(&Command::RegisterManagerWithFeatures { registration, features })
     }
 
@@ -316,4 +282,43 @@ impl World {
         self.apply(&Command::AddIssuer { der, by: operator() })?;
         Ok((issuer, key))
     }
+}
+
+/// 2026-11-22 00:00:00Z.
+pub(crate) const START: UnixTime = UnixTime::from_secs(1_795_305_600);
+
+pub(crate) fn key() -> PrivateKey {
+    PrivateKey::generate(KeyType::P256).ok().unwrap()
+}
+
+pub(crate) fn id(text: &str) -> NodeId {
+    text.parse().unwrap()
+}
+
+pub(crate) fn identity(role: Role, name: &str) -> SpiffeId {
+    SpiffeId { cluster: cluster(), role, id: id(name) }
+}
+
+pub(crate) fn worker(name: &str) -> SpiffeId {
+    identity(Role::Worker, name)
+}
+
+pub(crate) fn manager(name: &str) -> SpiffeId {
+    identity(Role::Manager, name)
+}
+
+pub(crate) fn operator() -> SpiffeId {
+    identity(Role::Client, "operator")
+}
+
+pub(crate) fn cluster() -> ClusterName {
+    "prod".parse().unwrap()
+}
+
+pub(crate) fn secret(number: u8) -> Sha256 {
+    Sha256::of(&[b's', number])
+}
+
+pub(crate) fn settings() -> Settings {
+    Settings { leaf_lifetime: defaults::LEAF_LIFETIME, issuer_lifetime: defaults::ISSUER_LIFETIME }
 }

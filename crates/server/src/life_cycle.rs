@@ -218,7 +218,7 @@ async fn give_up_keyless_issuers(context: &ManagerContext) -> Result<(), StateEr
     let own = &context.identity;
     let (issuers, compromised_at) = state.read(|view| {
         let mut last = None;
-        for manager in certus_ca::managers(view)? {
+        for manager in certus_ca::all_managers(view)? {
             last = last.max(certus_ca::compromise(view, &manager.node)?.map(|compromise| compromise.at));
         }
         Ok((certus_ca::all_issuers(view, state.now())?, last))

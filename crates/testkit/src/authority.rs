@@ -267,7 +267,7 @@ impl Workload for Authority {
 
     /// A new cluster enables all features.
     fn setup(&self, known: &dyn View) -> Vec<Command> {
-        if certus_ca::cluster(known).expect("a state that can be read").is_none() {
+        if certus_ca::cluster_state(known).expect("a state that can be read").is_none() {
             return Vec::new();
         }
         let in_use = certus_ca::features(known).expect("a state that can be read");
@@ -277,7 +277,7 @@ impl Workload for Authority {
     }
 
     fn command(&mut self, rng: &mut SeededRng, known: &dyn View, now: i64) -> Command {
-        let cluster = certus_ca::cluster(known).expect("a state that can be read");
+        let cluster = certus_ca::cluster_state(known).expect("a state that can be read");
         let Some(cluster) = cluster else { return Command::Genesis(self.genesis.clone()) };
         // A manager whose clock went back uses the cluster's time, except for one in ten.
         let now = UnixTime::from_secs(now);
@@ -388,7 +388,7 @@ fn check_nodes(before: &dyn View, after: &dyn View) -> Result<(), Broken> {
 }
 
 fn check_tokens(before: &dyn View, after: &dyn View) -> Result<(), Broken> {
-    for was in certus_ca::tokens(before, None, PAGE).map_err(unreadable)?.items {
+    for was in certus_ca::list_tokens(before, None, PAGE).map_err(unreadable)?.items {
         let now = certus_ca::token(after, &was.token).map_err(unreadable)?;
         let kept = now.as_ref().is_some_and(|now| {
             let void =
@@ -415,7 +415,7 @@ fn unreadable(fault: StoreError) -> Broken {
 }
 
 fn nodes(view: &dyn View) -> Vec<certus_ca::NodeRecord> {
-    let page = certus_ca::nodes(view, &NodeFilter::default(), None, PAGE);
+    let page = certus_ca::list_nodes(view, &NodeFilter::default(), None, PAGE);
     page.expect("a state that can be read").items
 }
 
@@ -424,7 +424,7 @@ fn workers(view: &dyn View) -> Vec<certus_ca::NodeRecord> {
 }
 
 fn certs(view: &dyn View) -> Vec<certus_ca::CertRecord> {
-    let page = certus_ca::certs(view, &CertFilter::default(), None, PAGE);
+    let page = certus_ca::list_certs(view, &CertFilter::default(), None, PAGE);
     page.expect("a state that can be read").items
 }
 
@@ -433,7 +433,7 @@ fn worker_certs(view: &dyn View) -> Vec<CertId> {
 }
 
 fn active_issuers(view: &dyn View) -> Vec<IssuerRecord> {
-    let issuers = certus_ca::issuers(view).expect("a state that can be read");
+    let issuers = certus_ca::node_issuers(view).expect("a state that can be read");
     issuers.into_iter().filter(|issuer| issuer.active).collect()
 }
 

@@ -50,9 +50,9 @@ impl KnownBundles {
             return Ok(());
         }
         let Some(former) = certus_ca::bundle(before).map_err(unreadable)? else { return Ok(()) };
-        let at = certus_ca::cluster(after).map_err(unreadable)?.map_or_else(UnixTime::default, |c| c.last_at);
+        let at = certus_ca::cluster_state(after).map_err(unreadable)?.map_or_else(UnixTime::default, |c| c.last_at);
         // Setting the time back changes no root. A root from the future is then replaced as if it were stolen.
-        if certus_ca::cluster(before).map_err(unreadable)?.is_some_and(|cluster| at < cluster.last_at) {
+        if certus_ca::cluster_state(before).map_err(unreadable)?.is_some_and(|cluster| at < cluster.last_at) {
             return Ok(());
         }
         let newest = follow(former.clone(), after)?;
@@ -113,9 +113,9 @@ fn follow(mut bundle: Bundle, after: &dyn View) -> Result<Bundle, Broken> {
 
 /// The oldest valid leaf, which the first issuer signed, and the newest one of every issuer.
 fn chains(state: &dyn View, at: UnixTime) -> Result<Vec<Chain>, Broken> {
-    let certs = certus_ca::certs(state, &CertFilter::default(), None, PAGE).map_err(unreadable)?.items;
+    let certs = certus_ca::list_certs(state, &CertFilter::default(), None, PAGE).map_err(unreadable)?.items;
     let of_nodes = certs.iter().filter(|cert| cert.is_live(at) && cert.node.role != Role::Client);
-    let issuers = certus_ca::issuers(state).map_err(unreadable)?;
+    let issuers = certus_ca::node_issuers(state).map_err(unreadable)?;
     let newest = issuers.iter().filter(|issuer| issuer.active).filter_map(|issuer| {
         of_nodes.clone().filter(|cert| cert.cert.issuer == issuer.key_hash).max_by_key(|cert| cert.issued_at)
     });
@@ -169,7 +169,7 @@ fn can_return(away: &Bundle, newest: &Bundle, at: UnixTime) -> bool {
 }
 
 fn root_keys(view: &dyn View) -> Result<BTreeSet<Sha256>, Broken> {
-    Ok(certus_ca::roots(view).map_err(unreadable)?.into_iter().map(|root| root.key_hash).collect())
+    Ok(certus_ca::all_roots(view).map_err(unreadable)?.into_iter().map(|root| root.key_hash).collect())
 }
 
 fn rotation(view: &dyn View) -> Result<Option<certus_ca::RootRotation>, Broken> {

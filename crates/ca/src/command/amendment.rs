@@ -1,12 +1,16 @@
-//! Commands that change a part of a record.
-//!
-//! Every replica merges the part into the record when it applies the entry. So two changes at the same time both hold,
-//! also if different managers propose them.
+//! Merges an amendment into its record. The resulting commands are decided like any other.
 
-use certus_pki::{Lifetime, TokenId};
+use certus_pki::{Lifetime, SpiffeId, TokenId};
+use certus_subjects::apps::ServiceProfile;
+use certus_subjects::cluster;
+use certus_subjects::format::Persist;
+use certus_subjects::rules::{self, AdmissionRule};
+use certus_subjects::settings::{self, Issuance, Patched, Setting};
+use certus_subjects::store::{StoreError, View};
+use certus_subjects::tokens::{self, Terms, TokenName, names_of_token};
 
-use crate::format::Persist;
-use crate::record::{AdmissionRule, ServiceProfile, Setting, TokenName};
+use super::Command;
+use super::life_cycle::LifeCycleCommand;
 
 /// A change of some fields of a record. A field that is `None` keeps its value.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
@@ -18,11 +22,11 @@ pub enum Amendment {
     Terms {
         /// The token.
         token: TokenId,
-        /// See [`Terms::leaf_lifetime`](crate::Terms::leaf_lifetime).
+        /// See [`Terms::leaf_lifetime`](certus_subjects::tokens::Terms::leaf_lifetime).
         leaf_lifetime: Option<Option<Lifetime>>,
-        /// See [`Terms::forget_after`](crate::Terms::forget_after).
+        /// See [`Terms::forget_after`](certus_subjects::tokens::Terms::forget_after).
         forget_after: Option<Option<Lifetime>>,
-        /// See [`Terms::profiles`](crate::Terms::profiles).
+        /// See [`Terms::profiles`](certus_subjects::tokens::Terms::profiles).
         profiles: Option<Vec<ServiceProfile>>,
         /// The names to add.
         added: Vec<TokenName>,
@@ -37,4 +41,60 @@ pub enum Amendment {
         /// The version that the author has read.
         version: u64,
     } = 4,
+}
+
+impl Amendment {
+    /// Returns the commands that write whole records, with the other fields as `view` has them.
+    ///
+    /// # Errors
+    /// A [`StoreError`] if the store is damaged.
+    pub fn resolve(&self, view: &dyn View, by: &SpiffeId) -> Result<Vec<Command>, StoreError> {
+        let by = by.clone();
+        Ok(vec![match self.clone() {
+            Amendment::Settings(patch) => return resolve_settings(view, patch, &by),
+            Amendment::Terms { token, leaf_lifetime, forget_after, profiles, added, removed } => {
+                let known = tokens::terms(view, &token)?.unwrap_or_default();
+                let terms = Terms {
+                    leaf_lifetime: leaf_lifetime.unwrap_or(known.leaf_lifetime),
+                    forget_after: forget_after.unwrap_or(known.forget_after),
+                    profiles: profiles.unwrap_or(known.profiles),
+                };
+                // The resolved command refuses an unknown token.
+                let mut names = names_of_token(view, &token)?.unwrap_or_default();
+                let has_ranges = names.iter().chain(&added).any(TokenName::is_range);
+                names.retain(|name| !removed.contains(name));
+                for name in added {
+                    if !names.contains(&name) {
+                        names.push(name);
+                    }
+                }
+                let (names, ranges) = TokenName::split(names);
+                match has_ranges {
+                    true => LifeCycleCommand::SetTermsAndRanges { token, terms, names, ranges, by }.into(),
+                    false => LifeCycleCommand::SetTerms { token, terms, names, by }.into(),
+                }
+            }
+            Amendment::Rule { rule, version } => {
+                let known = rules::admission_rule(view, &rule.name)?;
+                let replace =
+                    known.is_some_and(|known| known.version == version && known.suspended_at.is_none());
+                LifeCycleCommand::SetRule { rule: *rule, replace, by }.into()
+            }
+        }])
+    }
+}
+
+fn resolve_settings(view: &dyn View, patch: Vec<Setting>, by: &SpiffeId) -> Result<Vec<Command>, StoreError> {
+    let Some(cluster) = cluster::cluster_state(view)? else { return Ok(Vec::new()) };
+    let Patched { issuance, role_in_subject, policy, public_url } =
+        Patched::of(&cluster, settings::policy(view)?, patch);
+    let commands = [
+        issuance.map(|Issuance { settings, operator_lifetime, key_type }| {
+            LifeCycleCommand::SetSettings { settings, operator_lifetime, key_type, by: by.clone() }.into()
+        }),
+        role_in_subject.map(|has_role| LifeCycleCommand::SetNodeSubject { has_role, by: by.clone() }.into()),
+        policy.map(|policy| Command::SetPolicy { policy, by: by.clone() }),
+        public_url.map(|url| Command::SetPublicUrl { url, by: by.clone() }),
+    ];
+    Ok(commands.into_iter().flatten().collect())
 }

@@ -3,16 +3,20 @@
 mod requirements;
 
 use certus_pki::{
-    CertId, Grant, IssuerRef, KeyType, Lifetime, NodeId, PublicKey, Reason, Revocation, San, Sha256,
-    SpiffeId, TokenId, UnixTime,
+    CertId, Grant, IssuerRef, KeyType, Lifetime, NodeId, Reason, Revocation, San, Sha256, SpiffeId, TokenId,
+    UnixTime,
 };
+use certus_subjects::apps::AccountId;
+use certus_subjects::blocks::{Absence, AddressClaims, BlockTarget, NameSource};
+use certus_subjects::format::Persist;
+use certus_subjects::journal::{JournalEntry, Receipt, Witness};
+use certus_subjects::roots::{RootPlace, RootSignature};
+use certus_subjects::rules::{AdmissionRule, RuleRequest, TokenSubject};
+use certus_subjects::settings::Settings;
+use certus_subjects::suspensions::Suspendable;
+use certus_subjects::tokens::{CreateToken, IpRange, Selection, Terms};
 
-use super::{Command, CreateToken, Settings};
-use crate::format::Persist;
-use crate::record::{
-    Absence, AccountId, AddressClaims, AdmissionRule, BlockTarget, IpRange, JournalEntry, NameSource,
-    Receipt, RootPlace, RootSignature, Selection, Suspendable, Terms, TokenSubject, Witness,
-};
+use super::Command;
 
 /// An event in the life of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
@@ -38,7 +42,7 @@ pub enum LifeCycleCommand {
     ReportCompromise {
         /// The manager.
         node: SpiffeId,
-        /// See [`LifeCycleState::salts`](crate::LifeCycleState::salts).
+        /// See [`LifeCycleState::salts`](certus_subjects::cluster::LifeCycleState::salts).
         salt: Sha256,
         /// The certificate of the request. Any other one in the reporter's name may be forged.
         cert: CertId,
@@ -107,9 +111,9 @@ pub enum LifeCycleCommand {
     SetSettings {
         /// The lifetimes of leaves and issuers.
         settings: Settings,
-        /// See [`LifeCycleState::operator_lifetime`](crate::LifeCycleState::operator_lifetime).
+        /// See [`LifeCycleState::operator_lifetime`](certus_subjects::cluster::LifeCycleState::operator_lifetime).
         operator_lifetime: Option<Lifetime>,
-        /// See [`LifeCycleState::key_type`](crate::LifeCycleState::key_type).
+        /// See [`LifeCycleState::key_type`](certus_subjects::cluster::LifeCycleState::key_type).
         key_type: Option<KeyType>,
         /// The requesting identity.
         by: SpiffeId,
@@ -171,7 +175,7 @@ pub enum LifeCycleCommand {
         revocations: Vec<Revocation>,
         /// Issuers to distrust.
         distrusted: Vec<IssuerRef>,
-        /// A new one of [`LifeCycleState::salts`](crate::LifeCycleState::salts), if an issuer is on no record.
+        /// A new one of [`LifeCycleState::salts`](certus_subjects::cluster::LifeCycleState::salts), if an issuer is on no record.
         salt: Sha256,
         /// An admin.
         by: SpiffeId,
@@ -394,7 +398,7 @@ pub enum LifeCycleCommand {
         entry: Box<JournalEntry>,
         /// The node.
         reporter: SpiffeId,
-        /// A new one of [`LifeCycleState::salts`](crate::LifeCycleState::salts), if the entry is a manager's compromise.
+        /// A new one of [`LifeCycleState::salts`](certus_subjects::cluster::LifeCycleState::salts), if the entry is a manager's compromise.
         salt: Sha256,
         /// That manager.
         by: SpiffeId,
@@ -475,27 +479,6 @@ pub enum LifeCycleCommand {
         /// An admin.
         by: SpiffeId,
     } = 101,
-}
-
-/// The request of a node whose token matches a rule.
-#[derive(Clone, Debug, PartialEq, Eq, Persist)]
-pub struct RuleRequest {
-    /// The rule and its version; `None` for a service account in the manager's options.
-    pub rule: Option<(NodeId, u64)>,
-    /// The subject of the token.
-    pub subject: TokenSubject,
-    /// The hash of the token's signed part.
-    pub token: Sha256,
-    /// The token's expiry.
-    pub token_expires_at: UnixTime,
-    /// The identity that the rule gives.
-    pub node: SpiffeId,
-    /// The names that the rule gives.
-    pub names: Vec<San>,
-    /// The node's new key.
-    pub public_key: PublicKey,
-    /// The certificate of the call, if it is a renewal.
-    pub from: Option<CertId>,
 }
 
 /// A restore or a recovery.

@@ -1,8 +1,12 @@
 //! The requester of each command.
 
 use certus_pki::SpiffeId;
+use certus_subjects::managers::RegisterManager;
+use certus_subjects::nodes::RenewRequest;
+use certus_subjects::roots::{AdoptCa, RotateRoot};
+use certus_subjects::tokens::CreateToken;
 
-use super::{AdoptCa, Command, CreateToken, RegisterManager, RenewRequest, RotateRoot};
+use super::Command;
 
 impl Command {
     /// Returns the identity that requests this command. Returns `None` for unauthenticated commands: the

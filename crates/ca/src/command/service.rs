@@ -1,13 +1,12 @@
-//! Commands about services, which get their certificates over ACME, and their replies.
+//! Commands about applications and ACME clients.
 
-use certus_pki::{
-    CertId, Feature, Lifetime, NodeId, PublicKey, Reason, San, Sha256, SpiffeId, TokenId, UnixTime,
+use certus_pki::{CertId, Feature, NodeId, PublicKey, Reason, San, SpiffeId, TokenId, UnixTime};
+use certus_subjects::apps::{
+    AccountChange, AccountId, AuthorizationId, AuthorizationOutcome, OrderId, ProofOutcome, ServiceHolder,
+    ServiceRequest,
 };
-
-use crate::format::Persist;
-use crate::record::{
-    AccountId, AuthorizationId, AuthorizationOutcome, OrderId, ServiceHolder, ServiceProfile, TokenOptions,
-};
+use certus_subjects::format::Persist;
+use certus_subjects::tokens::{CreateServiceToken, TokenOptions};
 
 /// One change about services. All of them need the feature
 /// [`Services`](certus_pki::Feature::Services).
@@ -172,132 +171,4 @@ impl ServiceCommand {
             | ServiceCommand::Revoke { by, .. } => by,
         }
     }
-}
-
-/// The properties of a new token for services.
-#[derive(Clone, Debug, PartialEq, Eq, Persist)]
-pub struct CreateServiceToken {
-    /// The token's random id.
-    pub token: TokenId,
-    /// The names that its accounts may have.
-    pub names: Vec<San>,
-    /// True if the accounts get certificates for these names without validation.
-    pub proven: bool,
-    /// The period in which the token admits accounts.
-    pub ttl: Lifetime,
-    /// The number of accounts that the token admits.
-    pub uses: u32,
-    /// The requesting identity.
-    pub by: SpiffeId,
-}
-
-/// A change of an account.
-#[derive(Clone, Debug, PartialEq, Eq, Persist)]
-#[repr(u8)]
-pub enum AccountChange {
-    /// Replaces the account key.
-    Key(PublicKey) = 1,
-    /// Replaces the contacts.
-    Contacts(Vec<String>) = 2,
-    /// Deactivates the account.
-    Deactivate = 3,
-}
-
-/// The outcome of a validation.
-#[derive(Clone, Debug, PartialEq, Eq, Persist)]
-#[repr(u8)]
-pub enum ProofOutcome {
-    /// The account controls the name.
-    Proven {
-        /// The time at which the validation expires.
-        until: UnixTime,
-    } = 1,
-    /// The validation failed.
-    Failed {
-        /// The reason, for the owner of the account.
-        why: String,
-    } = 2,
-}
-
-impl ProofOutcome {
-    /// Converts the outcome of an authorization at `at` to that of its name. A deactivation ends the name's validation.
-    pub fn of(outcome: &AuthorizationOutcome, at: UnixTime) -> ProofOutcome {
-        match outcome {
-            AuthorizationOutcome::Proven { until, .. } => ProofOutcome::Proven { until: *until },
-            AuthorizationOutcome::Failed { why, .. } => ProofOutcome::Failed { why: why.clone() },
-            AuthorizationOutcome::Deactivated => {
-                ProofOutcome::Proven { until: at.minus(Lifetime::from_secs(1)) }
-            }
-        }
-    }
-}
-
-/// The request for a service's certificate.
-#[derive(Clone, Debug, PartialEq, Eq, Persist)]
-pub struct ServiceRequest {
-    /// The holder of the certificate.
-    pub holder: ServiceHolder,
-    /// The certificate's names.
-    pub names: Vec<San>,
-    /// The certificate's profile.
-    pub profile: ServiceProfile,
-    /// The certificate's public key, with proof of possession.
-    pub public_key: PublicKey,
-    /// The time at which the certificate is to expire; `None` for the longest lifetime.
-    pub not_after: Option<UnixTime>,
-    /// The certificate that it replaces.
-    pub replaces: Option<CertId>,
-}
-
-/// The reply to a [`ServiceCommand`].
-#[derive(Clone, Debug, PartialEq, Eq, Persist)]
-#[repr(u8)]
-pub enum ServiceReply {
-    /// The token was created.
-    TokenCreated {
-        /// The token's id.
-        token: TokenId,
-        /// The time until which the token admits accounts.
-        expires_at: UnixTime,
-    } = 1,
-    /// The manager may sign with this issuer.
-    IssuerAdded {
-        /// The issuer's key.
-        key_hash: Sha256,
-    } = 2,
-    /// The account was created, existed before, or was changed.
-    Account {
-        /// The account.
-        account: AccountId,
-        /// True if this command created the account.
-        created: bool,
-    } = 3,
-    /// The outcome of a validation is recorded.
-    ProofRecorded = 4,
-    /// The certificate is on record, and may be sent (I4).
-    Issued {
-        /// The certificate's issuer and serial.
-        cert: CertId,
-        /// The certificate.
-        der: Vec<u8>,
-        /// True if an earlier attempt of the same request already got this certificate.
-        existing: bool,
-    } = 5,
-    /// The holder sees the request at its next ARI poll.
-    RenewalRequested {
-        /// The certificate.
-        cert: CertId,
-    } = 6,
-    /// The certificate was revoked.
-    Revoked {
-        /// The certificate.
-        cert: CertId,
-        /// The revision of the change.
-        revision: u64,
-    } = 7,
-    /// The rules of a workload were changed.
-    RulesChanged {
-        /// The revision of the change.
-        revision: u64,
-    } = 8,
 }

@@ -3,18 +3,13 @@
 //! A manager would stop at the first command that it cannot decode. So no feature is used before all managers
 //! support it, and no manager without it can join afterwards (`docs/internals/decisions/0011-features.md`).
 
-mod migration;
-
 use certus_pki::SpiffeId;
+use certus_subjects::audit::Event;
+use certus_subjects::cluster::{self, FEATURES, FeaturesInUse};
+use certus_subjects::decision::{Abort, ChangeSet, Refusal, Reply};
+use certus_subjects::managers;
 
-use super::ChangeSet;
-use crate::command::Reply;
-use crate::plan::Abort;
-use crate::read;
-use crate::record::Event;
-use crate::record::meta::FeaturesInUse;
-use crate::refusal::Refusal;
-use crate::tables::cluster::FEATURES;
+use super::migration;
 
 /// Puts a feature into use. `members` are the managers that confirmed the feature; a manager that joined
 /// later has not.
@@ -25,8 +20,8 @@ pub(super) fn use_feature(
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
     change_set.require_manager(by)?;
-    if !read::features(change_set.view)?.iter().any(|known| known == feature) {
-        let all = read::managers(change_set.view)?;
+    if !cluster::features(change_set.view)?.iter().any(|known| known == feature) {
+        let all = managers::all_managers(change_set.view)?;
         let mut present = all.into_iter().filter(|manager| manager.removed_at.is_none());
         if let Some(unasked) = present.find(|manager| !members.contains(&manager.member)) {
             return Err(Refusal::FeatureUnknown { node: unasked.node, feature: feature.to_owned() }.into());
@@ -38,8 +33,8 @@ pub(super) fn use_feature(
 }
 
 /// Records that a feature is in use, unless it is already.
-pub(super) fn enable(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<(), Abort> {
-    let mut names = read::features(change_set.view)?;
+pub(crate) fn enable(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<(), Abort> {
+    let mut names = cluster::features(change_set.view)?;
     if names.iter().any(|known| known == feature) {
         return Ok(());
     }
@@ -47,17 +42,4 @@ pub(super) fn enable(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<()
     names.sort_unstable();
     change_set.put(FEATURES, &FeaturesInUse { names });
     migration::migrate(change_set, feature)
-}
-
-/// Refuses a new manager that does not support a feature in use.
-pub(super) fn check_features(
-    change_set: &ChangeSet<'_>,
-    node: &SpiffeId,
-    known: &[String],
-) -> Result<(), Abort> {
-    let unknown = read::features(change_set.view)?.into_iter().find(|feature| !known.contains(feature));
-    match unknown {
-        Some(feature) => Err(Refusal::FeatureUnknown { node: node.clone(), feature }.into()),
-        None => Ok(()),
-    }
 }

@@ -1,30 +1,24 @@
-//! Initialises a cluster, and adds issuers to it.
+//! Initialises a cluster.
 
 use certus_pki::cert::CertificateError;
-use certus_pki::defaults::{BACKDATE, ISSUER_OVER_LEAF};
+use certus_pki::defaults::BACKDATE;
 use certus_pki::renewal::overdue_at;
 use certus_pki::{
-    Bundle, Certificate, Change, Epoch, Grant, IssuerRef, LeafPlan, Lifetime, NodeSubject, PublicUrl,
-    Purpose, Role, Root, Sha256, SpiffeId, UnixTime, Validity, verify_peer,
+    Bundle, Certificate, Epoch, Grant, IssuerRef, LeafPlan, NodeSubject, PublicUrl, Purpose, Role, Root,
+    UnixTime, Validity, verify_peer,
 };
+use certus_subjects::audit::Event;
+use certus_subjects::cluster::{self, CONSTANTS, ClusterConstants, ClusterState, PublicUrls, Since};
+use certus_subjects::decision::{Abort, ChangeSet, Refusal, Reply};
+use certus_subjects::issuers::{check_issuer, check_signer_outlives, parse_certificate, put_issuer};
+use certus_subjects::limits::PLAN_TOLERANCE;
+use certus_subjects::nodes::{CertRecord, IssueReason, NodeRecord, NodeState, issue};
+use certus_subjects::roots::{ROOTS, RootRecord};
+use certus_subjects::settings::{ROLE_IN_SUBJECT, check_settings};
+use certus_subjects::store::View;
+use certus_subjects::tables::Write;
 
-use super::admit::{check_issuer, check_signer_outlives, issue, parse_certificate};
-use super::{ChangeSet, Write, manager};
-use crate::command::{Genesis, Reply, check_settings};
-use crate::limits::PLAN_TOLERANCE;
-use crate::plan::Abort;
-use crate::read;
-use crate::record::meta::ClusterConstants;
-use crate::record::{
-    CertRecord, ClusterState, Event, IssueReason, IssuerRecord, NodeRecord, NodeState, PublicUrls,
-    RootRecord, Since,
-};
-use crate::refusal::Refusal;
-use crate::store::View;
-use crate::tables::cluster::CONSTANTS;
-use crate::tables::issuers::ISSUERS;
-use crate::tables::roots::ROOTS;
-use crate::tables::settings::ROLE_IN_SUBJECT;
+use crate::command::Genesis;
 
 /// The first revision. It has no changes for watchers: they start with a bundle.
 const FIRST_REVISION: u64 = 1;
@@ -34,7 +28,7 @@ pub(super) fn genesis(
     at: UnixTime,
     genesis: &Genesis,
 ) -> Result<(Reply, Vec<Write>), Abort> {
-    if let Some(cluster) = read::cluster(view)? {
+    if let Some(cluster) = cluster::cluster_state(view)? {
         return Err(Refusal::AlreadyInitialised { cluster: cluster.name, at: cluster.founded_at }.into());
     }
     check_settings(&genesis.settings)?;
@@ -154,72 +148,4 @@ fn put_root(change_set: &mut ChangeSet<'_>, root: &Root, key_sealed: Vec<u8>) {
     let not_after = root.not_after();
     let record = RootRecord { key_hash, der, not_after, active: true, key_sealed };
     change_set.put(ROOTS.at(key_hash), &record);
-}
-
-pub(super) fn put_issuer(change_set: &mut ChangeSet<'_>, issuer: Certificate) -> IssuerRef {
-    let key_hash = issuer.key_hash();
-    let not_after = issuer.not_after;
-    let record = IssuerRecord {
-        key_hash,
-        der: issuer.der,
-        subject_der: issuer.subject_der,
-        not_after,
-        active: true,
-        added_at: change_set.at,
-    };
-    change_set.put(ISSUERS.at(key_hash), &record);
-    IssuerRef { key_hash, not_after }
-}
-
-pub(super) fn add_issuer(change_set: &mut ChangeSet<'_>, der: &[u8], by: &SpiffeId) -> Result<Reply, Abort> {
-    change_set.require_active(by)?;
-    let issuer = acceptable_issuer(change_set, der)?;
-    let key_hash = issuer.key_hash();
-    forget_ended_issuers(change_set)?;
-    let issuer = put_issuer(change_set, issuer);
-    manager::record_issuer(change_set, by, key_hash)?;
-    change_set.change(Change::IssuerAdded(issuer));
-    change_set.audit(Some(by.clone()), issuer_added(der), None);
-    Ok(Reply::IssuerAdded { key_hash, revision: change_set.next_revision() })
-}
-
-/// Checks a new issuer: the root that signs now must have signed it, for a sufficient lifetime.
-pub(super) fn acceptable_issuer(change_set: &ChangeSet<'_>, der: &[u8]) -> Result<Certificate, Abort> {
-    let issuer = parse_certificate("issuer", der)?;
-    let authority = issuer.authority_key_id.as_deref().unwrap_or_default();
-    let root = read::signing_root(change_set.view)?;
-    let root = root.filter(|root| root.key_id() == authority);
-    let root = root.ok_or_else(|| Refusal::mismatch("issuer's root", "the active root", &issuer.issuer))?;
-    check_issuer(&issuer, &parse_certificate("root", &root.der)?)?;
-    let leaf_lifetime = change_set.cluster.settings.leaf_lifetime;
-    let left = u32::try_from(issuer.not_after.secs_since(change_set.at)).unwrap_or(0);
-    // The issuer was signed shortly before this command.
-    if u64::from(left) + u64::from(PLAN_TOLERANCE.secs())
-        < u64::from(leaf_lifetime.secs()) * u64::from(ISSUER_OVER_LEAF)
-    {
-        let issuer_lifetime = Lifetime::from_secs(left);
-        return Err(Refusal::IssuerTooShort { issuer_lifetime, leaf_lifetime }.into());
-    }
-    let key_hash = issuer.key_hash();
-    if read::issuer(change_set.view, &key_hash)?.is_some() {
-        return Err(Refusal::AlreadyExists { what: format!("issuer {}", key_hash.short()) }.into());
-    }
-    Ok(issuer)
-}
-
-/// Removes expired issuers from the bundle, which would otherwise grow with every rollover. Their records are
-/// kept, like those of their leaf certificates.
-fn forget_ended_issuers(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    let ended = |issuer: &IssuerRecord| issuer.active && issuer.not_after < change_set.at;
-    let ended: Vec<IssuerRecord> = read::issuers(change_set.view)?.into_iter().filter(ended).collect();
-    for issuer in ended {
-        change_set.change(Change::IssuerRemoved(issuer.key_hash));
-        let record = IssuerRecord { active: false, ..issuer };
-        change_set.put(ISSUERS.at(record.key_hash), &record);
-    }
-    Ok(())
-}
-
-pub(super) fn issuer_added(der: &[u8]) -> Event {
-    Event::IssuerAdded { fingerprint: Sha256::of(der) }
 }

@@ -17,6 +17,7 @@ mod lost_issuers;
 mod managers;
 mod misuse;
 mod policy;
+mod reads;
 mod renew;
 mod reports;
 mod restore;
@@ -29,6 +30,7 @@ mod rules;
 mod service;
 mod shared;
 mod subjects;
+mod successor;
 mod whole_withdrawals;
 mod withdrawals;
 
@@ -36,12 +38,18 @@ use certus_pki::{
     CaPlan, Change, Directive, Epoch, Explain, Grant, Lifetime, Purpose, Role, Serial, Signer, UnixTime,
     Validity, defaults, error_code, verify_peer,
 };
+use certus_subjects::cluster::{self, Deltas, deltas_since};
+use certus_subjects::decision::{Refusal, Reply};
+use certus_subjects::issuers;
+use certus_subjects::nodes::{self, NodeState, Target, node};
+use certus_subjects::roots::bundle;
+use certus_subjects::settings::{Settings, check_settings};
+use certus_subjects::store::MemStore;
+use certus_subjects::tokens::{CreateToken, token};
 
-use crate::store::MemStore;
-use crate::tests::{START, World, cluster, identity, key, operator, settings, worker};
-use crate::{
-    Command, Deltas, NodeState, Refusal, Reply, Settings, bundle, check_settings, deltas_since, node, token,
-};
+use crate::command::Command;
+use crate::format::encode_audit;
+use crate::tests::{self, START, World, identity, key, operator, worker};
 
 #[test]
 fn commands_need_an_initialised_cluster_and_it_is_initialised_once() {
@@ -50,18 +58,18 @@ fn commands_need_an_initialised_cluster_and_it_is_initialised_once() {
     assert_eq!(world.apply(&Command::CreateToken(token)), Err(Refusal::NotInitialised));
     assert_eq!(world.store, MemStore::default());
 
-    let genesis = world.genesis(settings());
+    let genesis = world.genesis(tests::settings());
     let epoch = Epoch { generation: 0, revision: 1 };
     assert_eq!(world.apply(&genesis), Ok(Reply::Initialised { epoch }));
     let second = world.apply(&genesis).unwrap_err();
-    assert_eq!(second, Refusal::AlreadyInitialised { cluster: cluster(), at: START });
+    assert_eq!(second, Refusal::AlreadyInitialised { cluster: tests::cluster(), at: START });
     assert_eq!(second.explain().code, error_code::ALREADY_FOUNDED);
 }
 
 #[test]
 fn a_new_cluster_trusts_its_manager_and_its_operator() {
     let mut world = World::empty();
-    let genesis = world.genesis(settings());
+    let genesis = world.genesis(tests::settings());
     world.apply(&genesis).unwrap();
     let Command::Genesis(genesis) = genesis else { panic!() };
     let bundle = bundle(&world.store).unwrap().unwrap();
@@ -80,7 +88,7 @@ fn a_new_cluster_trusts_its_manager_and_its_operator() {
 #[test]
 fn genesis_with_foreign_certificates_is_refused() {
     let mut world = World::empty();
-    let Command::Genesis(genesis) = world.genesis(settings()) else { panic!() };
+    let Command::Genesis(genesis) = world.genesis(tests::settings()) else { panic!() };
     let mut swapped = genesis.clone();
     std::mem::swap(&mut swapped.manager_der, &mut swapped.operator_der);
     let mut foreign = genesis.clone();
@@ -132,7 +140,7 @@ fn clients_get_longer_lifetimes_than_daemons() {
 #[test]
 fn tokens_beyond_the_limits_are_refused() {
     let mut world = World::initialised();
-    let make = |change: &dyn Fn(&mut crate::CreateToken)| {
+    let make = |change: &dyn Fn(&mut CreateToken)| {
         let mut token = world.token(1);
         change(&mut token);
         token
@@ -169,7 +177,7 @@ fn a_token_cannot_grant_more_than_its_creator_has() {
     };
     let operate = client(&world, 1, Grant::Operate);
     world.create(operate).unwrap();
-    let mut request = world.request(1, "ann", &crate::tests::key());
+    let mut request = world.request(1, "ann", &tests::key());
     request.role = Role::Client;
     let command = world.admit(&request).unwrap();
     world.apply(&command).unwrap();
@@ -194,7 +202,7 @@ fn a_token_cannot_grant_more_than_its_creator_has() {
 #[test]
 fn a_new_issuer_is_sent_to_watchers_and_its_leaves_are_recorded() {
     let mut world = World::initialised();
-    let before = crate::epoch(&world.store).unwrap();
+    let before = cluster::epoch(&world.store).unwrap();
     let (issuer, key) = world.add_issuer(defaults::ISSUER_LIFETIME).unwrap();
     let Deltas::Changed(deltas) = deltas_since(&world.store, before, 10).unwrap() else { panic!() };
     assert!(
@@ -224,7 +232,7 @@ fn invalid_issuers_are_refused() {
 #[test]
 fn an_issuer_without_the_roots_signature_is_refused() {
     let mut world = World::initialised();
-    let plan = CaPlan::issuer(&cluster(), "m2", Validity::starting(START, defaults::ISSUER_LIFETIME));
+    let plan = CaPlan::issuer(&tests::cluster(), "m2", Validity::starting(START, defaults::ISSUER_LIFETIME));
     let good =
         world.root.sign_ca(&plan, key().public_key(), Serial::from_random([9; 16]), &world.root_key).unwrap();
     let mut forged = good.certificate().der.clone();
@@ -234,7 +242,7 @@ fn an_issuer_without_the_roots_signature_is_refused() {
         matches!(&refusal, Refusal::PlanMismatch { what, .. } if what == "issuer: signature"),
         "{refusal}"
     );
-    assert_eq!(crate::issuers(&world.store).unwrap().len(), 1);
+    assert_eq!(issuers::node_issuers(&world.store).unwrap().len(), 1);
     world.apply(&Command::AddIssuer { der: good.certificate().der.clone(), by: operator() }).unwrap();
 }
 
@@ -262,14 +270,14 @@ fn expired_issuers_leave_the_bundle_when_another_is_added() {
 fn directives_go_to_active_nodes_only() {
     let mut world = World::initialised();
     let node = world.worker(1, "web-1");
-    let before = crate::epoch(&world.store).unwrap();
+    let before = cluster::epoch(&world.store).unwrap();
     let revision = before.revision + 1;
     assert_eq!(world.direct(&node.identity), Ok(Reply::Directed { revision }));
     let removed =
         Command::Direct { node: node.identity.clone(), directive: Directive::Removed, by: operator() };
     assert!(matches!(world.apply(&removed), Err(Refusal::OutOfBounds { .. })));
     assert!(matches!(world.direct(&worker("web-9")), Err(Refusal::UnknownNode { .. })));
-    world.revoke(crate::Target::Node(node.identity.clone())).unwrap();
+    world.revoke(Target::Node(node.identity.clone())).unwrap();
     assert!(matches!(world.direct(&node.identity), Err(Refusal::AlreadyRevoked { .. })));
 }
 
@@ -282,32 +290,35 @@ fn time_does_not_go_back() {
     let create = world.token(2);
     world.create(create).unwrap();
     world.now = START;
-    let refusal = world.join(1, "web-1", &crate::tests::key()).unwrap_err();
+    let refusal = world.join(1, "web-1", &tests::key()).unwrap_err();
     assert!(matches!(refusal, Refusal::TokenExpired { now, .. } if now > START), "{refusal:?}");
     let latest = START.plus(Lifetime::from_hours(25));
     let create = world.token(3);
     let id = world.create(create).unwrap();
     assert_eq!(token(&world.store, &id).unwrap().unwrap().created_at, latest);
-    assert_eq!(crate::cluster(&world.store).unwrap().unwrap().last_at, latest);
+    assert_eq!(cluster::cluster_state(&world.store).unwrap().unwrap().last_at, latest);
 }
 
 #[test]
 fn every_change_has_an_audit_record() {
     let mut world = World::initialised();
-    let before = crate::audit(&world.store, None, 100).unwrap().items.len();
+    let before = certus_subjects::audit::list_audit(&world.store, None, 100).unwrap().items.len();
     let node = world.worker(1, "web-1");
-    world.revoke(crate::Target::Node(node.identity.clone())).unwrap();
-    world.revoke(crate::Target::Node(node.identity.clone())).unwrap_err();
-    let page = crate::audit(&world.store, None, 100).unwrap();
+    world.revoke(Target::Node(node.identity.clone())).unwrap();
+    world.revoke(Target::Node(node.identity.clone())).unwrap_err();
+    let page = certus_subjects::audit::list_audit(&world.store, None, 100).unwrap();
     let refused: Vec<_> = page.items.iter().map(|record| record.refused).collect();
     assert_eq!(refused[before..], [None, None, None, Some(error_code::ALREADY_REVOKED)]);
     for pair in page.items.windows(2) {
-        assert_eq!(pair[1].previous, certus_pki::Sha256::of(&crate::format::encode_audit(&pair[0])));
+        assert_eq!(pair[1].previous, certus_pki::Sha256::of(&encode_audit(&pair[0])));
         assert_eq!(pair[1].number, pair[0].number + 1);
     }
-    let begin = crate::before_last(&world.store, 2).unwrap();
-    assert_eq!(crate::audit(&world.store, begin.as_ref(), 100).unwrap().items, page.items[before + 2..]);
-    assert_eq!(crate::before_last(&world.store, 99).unwrap(), None);
-    let state = crate::node(&world.store, &node.identity).unwrap().unwrap().state;
+    let begin = certus_subjects::audit::before_last(&world.store, 2).unwrap();
+    assert_eq!(
+        certus_subjects::audit::list_audit(&world.store, begin.as_ref(), 100).unwrap().items,
+        page.items[before + 2..]
+    );
+    assert_eq!(certus_subjects::audit::before_last(&world.store, 99).unwrap(), None);
+    let state = nodes::node(&world.store, &node.identity).unwrap().unwrap().state;
     assert!(matches!(state, NodeState::Revoked { at, .. } if at == UnixTime::from_secs(START.secs())));
 }

@@ -5,7 +5,7 @@ mod address;
 mod adoption;
 mod checklist;
 mod company;
-pub(crate) mod examples;
+mod examples;
 mod features;
 mod generation;
 mod in_force;
@@ -14,6 +14,7 @@ mod life_cycle;
 mod names;
 mod policy;
 mod programs;
+mod refusals;
 mod roots;
 mod rotation;
 mod rules;
@@ -22,21 +23,93 @@ mod webhook;
 mod withdrawals;
 
 use certus_pki::{Delta, Lifetime, San, Sha256, UnixTime, error_code};
+use certus_subjects::audit::{AuditRecord, Event};
+use certus_subjects::decision::{Refusal, Reply};
+use certus_subjects::format::{Document, Malformed};
+use certus_subjects::issuers::IssuerRecord;
+use certus_subjects::limits::{BYTES_MAX, ITEMS_MAX};
+use certus_subjects::nodes::{CertRecord, JoinRequest, NodeRecord};
+use certus_subjects::roots::RootRecord;
+use certus_subjects::store::MemStore;
+use certus_subjects::tables::state_hash;
+use certus_subjects::tokens::{CreateToken, TokenRecord};
 use proptest::prelude::*;
 
-use super::*;
-use crate::command::{CreateToken, JoinRequest};
-use crate::limits::{BYTES_MAX, ITEMS_MAX};
-use crate::record::Event;
-use crate::store::MemStore;
+use super::{decode_command, decode_refusal, decode_reply, encode_command, encode_for_log, encode_refusal};
+use crate::command::Command;
+use crate::decide::apply;
 use crate::tests::{id, operator, worker};
-use crate::{apply, state_hash};
 use examples::{
     AT, cert_record, commands, delta, digest, events, manager_record, node_record, refusals, replies, sans,
     token_record,
 };
 
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+    #[test]
+    fn arbitrary_bytes_do_not_cause_a_panic(
+        bytes in prop::collection::vec(any::<u8>(), 0..300),
+        kind in 0..0x20u8,
+    ) {
+        read_as_everything(&bytes);
+        read_as_everything(&[&[kind, 1], &bytes[..]].concat());
+    }
+
+    #[test]
+    fn modified_documents_are_refused_or_survive_a_round_trip(
+        which in any::<prop::sample::Index>(),
+        changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
+        cut in proptest::option::of(any::<prop::sample::Index>()),
+    ) {
+        let documents = documents();
+        let mut bytes = which.get(&documents).1.clone();
+        for (place, byte) in changes {
+            let place = place.index(bytes.len());
+            bytes[place] = byte;
+        }
+        if let Some(cut) = cut {
+            bytes.truncate(cut.index(bytes.len()));
+        }
+        read_as_everything(&bytes);
+    }
+
+    #[test]
+    fn commands_round_trip(
+        name in "[a-z0-9]([a-z0-9._-]{0,20}[a-z0-9])?",
+        secs in any::<i64>(),
+        numbers in any::<(u32, u32, bool)>(),
+        digest in any::<[u8; 32]>(),
+        der in prop::collection::vec(any::<u8>(), 0..200),
+    ) {
+        let (uses, ttl, replace) = numbers;
+        for (_, command) in commands() {
+            let command = match command {
+                Command::CreateToken(create) => Command::CreateToken(CreateToken {
+                    secret_hash: Sha256::from_bytes(digest),
+                    id: replace.then(|| id(&name)),
+                    ttl: Lifetime::from_secs(ttl),
+                    uses,
+                    replace,
+                    ..create
+                }),
+                Command::Admit { request, .. } => {
+                    let planned_at = UnixTime::from_secs(secs);
+                    let request = JoinRequest { id: id(&name), ..request };
+                    Command::Admit { request, planned_at, der: der.clone() }
+                }
+                Command::Direct { directive, by, .. } => {
+                    Command::Direct { node: worker(&name), directive, by }
+                }
+                other => other,
+            };
+            prop_assert_eq!(decode_command(&encode_command(&command)), Ok(command));
+        }
+    }
+}
+
 const DOCUMENTS: &str = include_str!("../../tests/golden/documents.hex");
+
 const LOG: &str = include_str!("../../tests/golden/log.hex");
 
 /// An example of every kind and variant, with its encoding.
@@ -183,70 +256,6 @@ fn read_as_everything(bytes: &[u8]) {
     once::<RootRecord>(bytes);
     once::<AuditRecord>(bytes);
     once::<Delta>(bytes);
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
-
-    #[test]
-    fn arbitrary_bytes_do_not_cause_a_panic(
-        bytes in prop::collection::vec(any::<u8>(), 0..300),
-        kind in 0..0x20u8,
-    ) {
-        read_as_everything(&bytes);
-        read_as_everything(&[&[kind, 1], &bytes[..]].concat());
-    }
-
-    #[test]
-    fn modified_documents_are_refused_or_survive_a_round_trip(
-        which in any::<prop::sample::Index>(),
-        changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
-        cut in proptest::option::of(any::<prop::sample::Index>()),
-    ) {
-        let documents = documents();
-        let mut bytes = which.get(&documents).1.clone();
-        for (place, byte) in changes {
-            let place = place.index(bytes.len());
-            bytes[place] = byte;
-        }
-        if let Some(cut) = cut {
-            bytes.truncate(cut.index(bytes.len()));
-        }
-        read_as_everything(&bytes);
-    }
-
-    #[test]
-    fn commands_round_trip(
-        name in "[a-z0-9]([a-z0-9._-]{0,20}[a-z0-9])?",
-        secs in any::<i64>(),
-        numbers in any::<(u32, u32, bool)>(),
-        digest in any::<[u8; 32]>(),
-        der in prop::collection::vec(any::<u8>(), 0..200),
-    ) {
-        let (uses, ttl, replace) = numbers;
-        for (_, command) in commands() {
-            let command = match command {
-                Command::CreateToken(create) => Command::CreateToken(CreateToken {
-                    secret_hash: Sha256::from_bytes(digest),
-                    id: replace.then(|| id(&name)),
-                    ttl: Lifetime::from_secs(ttl),
-                    uses,
-                    replace,
-                    ..create
-                }),
-                Command::Admit { request, .. } => {
-                    let planned_at = UnixTime::from_secs(secs);
-                    let request = JoinRequest { id: id(&name), ..request };
-                    Command::Admit { request, planned_at, der: der.clone() }
-                }
-                Command::Direct { directive, by, .. } => {
-                    Command::Direct { node: worker(&name), directive, by }
-                }
-                other => other,
-            };
-            prop_assert_eq!(decode_command(&encode_command(&command)), Ok(command));
-        }
-    }
 }
 
 fn hex(bytes: &[u8]) -> String {

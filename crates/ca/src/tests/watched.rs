@@ -3,31 +3,15 @@
 use std::cell::Cell;
 use std::ops::Bound;
 
-use crate::store::{MemStore, Row, Store, StoreError, Table, View};
-use crate::{Command, LifeCycleCommand, Withdrawal};
+use certus_subjects::journal::Withdrawal;
+use certus_subjects::store::{MemStore, Row, Store, StoreError, Table, View};
+
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 
 pub(crate) struct Watched<'a> {
     pub(crate) store: &'a mut MemStore,
     pub(crate) has_read_audit: Cell<bool>,
-}
-
-/// Returns true if `command` may trace what an operator has done with a compromised key, or with a right that a restore
-/// has given back.
-pub(super) fn traces_compromise(command: &Command) -> bool {
-    let Command::LifeCycle(command) = command else { return false };
-    match command {
-        LifeCycleCommand::ReportOperator { .. } => true,
-        LifeCycleCommand::ConfirmKept { revocations, .. }
-        | LifeCycleCommand::ConfirmKeptWithSalt { revocations, .. } => !revocations.is_empty(),
-        LifeCycleCommand::RecoverWithdrawal { entry, .. } => !matches!(
-            entry.withdrawal,
-            Withdrawal::Token { .. }
-                | Withdrawal::Account { .. }
-                | Withdrawal::WorkloadRule { .. }
-                | Withdrawal::Settings { .. }
-        ),
-        _ => false,
-    }
 }
 
 impl Watched<'_> {
@@ -65,5 +49,24 @@ impl Store for Watched<'_> {
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
         self.store.delete(table, key)
+    }
+}
+
+/// Returns true if `command` may trace what an operator has done with a compromised key, or with a right that a restore
+/// has given back.
+pub(super) fn traces_compromise(command: &Command) -> bool {
+    let Command::LifeCycle(command) = command else { return false };
+    match command {
+        LifeCycleCommand::ReportOperator { .. } => true,
+        LifeCycleCommand::ConfirmKept { revocations, .. }
+        | LifeCycleCommand::ConfirmKeptWithSalt { revocations, .. } => !revocations.is_empty(),
+        LifeCycleCommand::RecoverWithdrawal { entry, .. } => !matches!(
+            entry.withdrawal,
+            Withdrawal::Token { .. }
+                | Withdrawal::Account { .. }
+                | Withdrawal::WorkloadRule { .. }
+                | Withdrawal::Settings { .. }
+        ),
+        _ => false,
     }
 }

@@ -238,7 +238,8 @@ impl World {
         };
         let cross = (!is_stolen).then(|| sign(&new, &former).der());
         let mut issuers = Vec::new();
-        for record in certus_ca::issuers(&self.store).unwrap().into_iter().filter(|issuer| issuer.active) {
+        for record in certus_ca::node_issuers(&self.store).unwrap().into_iter().filter(|issuer| issuer.active)
+        {
             let known = self.issuers.iter().find(|known| known.issuer.key_hash() == record.key_hash).unwrap();
             issuers.push(self.keep(sign(&known.clone(), &new)).der());
         }

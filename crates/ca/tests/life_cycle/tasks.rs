@@ -224,7 +224,7 @@ impl World {
 
     /// Each manager that runs signs the lists that are due, and whose keys it has. Other lists are served as they are.
     pub(crate) fn sign_lists(&mut self) {
-        let (now, cluster) = (self.now(), certus_ca::cluster(&self.store).unwrap().unwrap());
+        let (now, cluster) = (self.now(), certus_ca::cluster_state(&self.store).unwrap().unwrap());
         let cas = certus_ca::listing_cas(&self.store, now).unwrap();
         self.lists.retain(|key, _| cas.iter().any(|ca| ca.key_hash == *key));
         let running =

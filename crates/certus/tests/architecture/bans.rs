@@ -113,7 +113,7 @@ const BANS: &[Ban] = &[
     },
     Ban {
         crates: &["server", "kubernetes", "certus"],
-        words: &["certus_ca::issuers", "service_issuers", "manager.issuers"],
+        words: &["certus_ca::node_issuers", "service_issuers", "manager.issuers"],
         instead: "`certus_ca::all_issuers`, which has the issuers of both purposes with their states",
         // Who may send Raft messages depends on the issuers for nodes alone, also while the state is incomplete.
         except: |file| file.path == "crates/server/src/api/raft_sender.rs",

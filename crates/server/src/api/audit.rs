@@ -22,7 +22,7 @@ impl Cluster {
                 (0, None) => after,
                 (last, None) => certus_ca::before_last(view, last)?,
             };
-            let page = certus_ca::audit(view, begin.as_ref(), limit)?;
+            let page = certus_ca::list_audit(view, begin.as_ref(), limit)?;
             Ok((entries(view, page.items)?, page.next, certus_ca::audit_end(view)?))
         });
         let (entries, next, end) = read?;
@@ -37,7 +37,7 @@ pub(crate) fn entries(view: &dyn View, records: Vec<AuditRecord>) -> Result<Vec<
     let manager_of = |record: &AuditRecord| {
         Ok(match &record.event {
             Event::IssuersDistrusted { member } => {
-                let managers = certus_ca::managers(view)?;
+                let managers = certus_ca::all_managers(view)?;
                 managers.into_iter().find(|manager| manager.member == *member).map(|manager| manager.node)
             }
             Event::LifeCycle(LifeCycleEvent::IssuerEnded { issuer, .. }) => {

@@ -190,7 +190,7 @@ pub(super) fn offline(
     let mut after = None::<Cursor>;
     loop {
         let next = context.state.scan(|view| {
-            let page = certus_ca::nodes(view, &filter, after.as_ref(), PAGE)?;
+            let page = certus_ca::list_nodes(view, &filter, after.as_ref(), PAGE)?;
             for node in page.items.iter().filter(|node| !connected.contains_key(&node.identity)) {
                 if certus_ca::is_transient(view, &node.identity)? {
                     ended += 1;

@@ -31,7 +31,7 @@ impl Cluster {
         }
         let (after, limit) = page_of(&request.after, request.limit);
         let page = self.context.state.scan(|view| {
-            let page = certus_ca::tokens(view, after.as_ref(), limit)?;
+            let page = certus_ca::list_tokens(view, after.as_ref(), limit)?;
             Ok((tokens_to_wire(view, page.items.into_iter().map(AnyToken::Node))?, page.next))
         });
         let (tokens, next) = page?;
@@ -95,7 +95,7 @@ impl Cluster {
         // Revoked certificates that have expired are listed only with `all`.
         let expired = |cert: &CertRecord| request.revoked && !request.all && cert.not_after < now;
         let read = self.context.state.scan(|view| {
-            let page = certus_ca::certs(view, &filter, after.as_ref(), limit)?;
+            let page = certus_ca::list_certs(view, &filter, after.as_ref(), limit)?;
             let mut transient = std::collections::BTreeSet::new();
             for cert in page.items.iter().filter(|_| hides_ended) {
                 transient.extend(certus_ca::is_transient(view, &cert.node)?.then(|| cert.node.clone()));
@@ -209,7 +209,7 @@ impl Cluster {
         let managers = self.context.managers.on_record()?;
         let lifetimes = self.context.state.read(|view| {
             let terms = node.admitted_by.map(|token| certus_ca::terms(view, &token)).transpose()?.flatten();
-            let of_cluster = certus_ca::cluster(view)?.map(|cluster| cluster.lifetime_of(identity.role));
+            let of_cluster = certus_ca::cluster_state(view)?.map(|cluster| cluster.lifetime_of(identity.role));
             Ok((terms.and_then(|terms| terms.leaf_lifetime), of_cluster))
         });
         let (of_token, of_cluster) = lifetimes?;

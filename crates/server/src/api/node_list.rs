@@ -54,7 +54,7 @@ impl Cluster {
 impl Listing<'_> {
     fn by_id(&self) -> Result<v1::NodeList, StoreError> {
         let (after, limit) = page_of(&self.request.after, self.request.limit);
-        let page = certus_ca::nodes(self.view, self.filter, after.as_ref(), limit)?;
+        let page = certus_ca::list_nodes(self.view, self.filter, after.as_ref(), limit)?;
         let nodes = page.items.iter().filter_map(|node| self.record(node).transpose());
         Ok(v1::NodeList { nodes: nodes.collect::<Result<_, _>>()?, next: cursor(page.next) })
     }
@@ -68,7 +68,7 @@ impl Listing<'_> {
         let late: HashSet<SpiffeId> = late.into_iter().collect();
         let mut nodes = Vec::new();
         for _ in 0..READ_MAX / limit {
-            let page = certus_ca::nodes(self.view, self.filter, after.as_ref(), limit)?;
+            let page = certus_ca::list_nodes(self.view, self.filter, after.as_ref(), limit)?;
             for node in &page.items {
                 let is_suspect = late.contains(&node.identity) || self.is_suspect(node);
                 if part == FIRST && !is_suspect {

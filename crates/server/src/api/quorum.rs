@@ -253,7 +253,7 @@ impl Quorum {
         let peer = request.extensions().get::<Caller>().and_then(|caller| caller.peer.as_ref());
         let read = self.context.state.read(|view| {
             let newer = peer.map(|peer| is_newer_than_state(view, &peer.peer)).transpose()?;
-            Ok((certus_ca::managers(view)?, newer.unwrap_or_default()))
+            Ok((certus_ca::all_managers(view)?, newer.unwrap_or_default()))
         });
         let (managers, newer) = read?;
         may_send_as(&managers, &node, sender, newer).map_err(Status::permission_denied)

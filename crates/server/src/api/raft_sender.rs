@@ -12,7 +12,7 @@ use certus_raft::storage::StateView;
 
 /// Returns true if a manager's certificate is newer than the state of this manager.
 pub(super) fn is_newer_than_state(view: &StateView, peer: &Peer) -> Result<bool, StoreError> {
-    let managers = certus_ca::managers(view)?;
+    let managers = certus_ca::all_managers(view)?;
     // The first manager's certificate is recorded before its member number.
     let unknown = managers.is_empty() || certus_ca::cert(view, &peer.cert)?.is_none();
     Ok(unknown && !is_of_removed(&managers, &peer.cert.issuer))

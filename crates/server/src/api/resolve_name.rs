@@ -84,7 +84,7 @@ fn matches(view: &dyn View, name: &str) -> Result<Result<Vec<Named>, Diagnostic>
     if (2..MATCHES_MAX).contains(&found.len()) && SerialPart::read(name).is_none() {
         // The time of the last change is never ahead of the clock, so no valid certificate is taken for
         // expired.
-        let now = certus_ca::cluster(view)?.map(|cluster| cluster.last_at).unwrap_or_default();
+        let now = certus_ca::cluster_state(view)?.map(|cluster| cluster.last_at).unwrap_or_default();
         let mut live = Vec::new();
         let mut ended = Vec::new();
         for one in found {
@@ -99,7 +99,7 @@ fn matches(view: &dyn View, name: &str) -> Result<Result<Vec<Named>, Diagnostic>
 /// Returns `workload/web` for `spiffe://prod/workload/web` in the cluster `prod`, and any other name as it is.
 fn without_cluster_of_workload<'a>(view: &dyn View, name: &'a str) -> Result<&'a str, StoreError> {
     let path =
-        certus_ca::cluster(view)?.and_then(|cluster| name.strip_prefix(&format!("{}/", cluster.name.uri())));
+        certus_ca::cluster_state(view)?.and_then(|cluster| name.strip_prefix(&format!("{}/", cluster.name.uri())));
     Ok(path.filter(|path| path.starts_with("workload/")).unwrap_or(name))
 }
 
@@ -148,7 +148,7 @@ const SERVICE: &str = "service/";
 
 /// Returns the identities with the id or the `ROLE/ID` `name` that have had a certificate or have a block.
 pub(crate) fn ever_known(view: &dyn View, name: &str) -> Result<Vec<SpiffeId>, StoreError> {
-    let Some(cluster) = certus_ca::cluster(view)? else { return Ok(Vec::new()) };
+    let Some(cluster) = certus_ca::cluster_state(view)? else { return Ok(Vec::new()) };
     let names = Role::ALL.map(|role| format!("{role}/{name}")).into_iter().chain([name.to_owned()]);
     let mut known = Vec::new();
     for node in names.filter_map(|name| identity(&cluster.name, &name)) {
@@ -196,7 +196,7 @@ pub(crate) fn find_node(
     view: &dyn View,
     name: &str,
 ) -> Result<Result<Option<Box<NodeRecord>>, Diagnostic>, StoreError> {
-    let Some(cluster) = certus_ca::cluster(view)? else {
+    let Some(cluster) = certus_ca::cluster_state(view)? else {
         return Ok(Err(Diagnostic::new(error_code::NOT_FOUNDED, "the cluster is not initialised yet")));
     };
     let mut nodes = match identity(&cluster.name, name) {

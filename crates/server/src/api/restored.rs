@@ -114,7 +114,7 @@ pub(super) fn state(
             }
         }
         let signing = certus_ca::signing_root(view)?.map(|root| root.key_hash);
-        let is_rotating = certus_ca::roots(view)?.iter().filter(|root| root.active).count() > 1;
+        let is_rotating = certus_ca::all_roots(view)?.iter().filter(|root| root.active).count() > 1;
         for (root, is_stolen) in journal::returned_roots(view)? {
             state.roots.push(v1::ReturnedRoot {
                 key_hash: root.as_bytes().to_vec(),

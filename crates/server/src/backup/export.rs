@@ -143,7 +143,7 @@ impl Export {
             false => whole_log(context).map(|(view, unconfirmed)| (view, Some(unconfirmed)))?,
         };
         let made_at = context.state.now();
-        let cluster = certus_ca::cluster(&view).map_err(BackupError::Store)?;
+        let cluster = certus_ca::cluster_state(&view).map_err(BackupError::Store)?;
         let cluster = cluster.ok_or_else(|| BackupError::Refused { why: "there is no cluster".into() })?;
         check_keys(&context.dir, &view)?;
         let (term, applied) = certus_raft::applied_in(&view).map_err(BackupError::Rows)?;

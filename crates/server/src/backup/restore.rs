@@ -457,7 +457,7 @@ async fn open_state(manager_dir: &ManagerDir, clock: Clock) -> Result<Replicated
     let seconds = Arc::new(move || seconds().secs());
     let replica = Replica::<CaMachine>::join_group(storage, seconds, Cadence::default(), own, NoPeers).await;
     let state = ReplicatedState::alone(replica.map_err(|error| BackupError::Open(Box::new(error)))?, clock);
-    if let Ok(Some(cluster)) = state.read(|view| certus_ca::cluster(view)) {
+    if let Ok(Some(cluster)) = state.read(|view| certus_ca::cluster_state(view)) {
         earliest.get_or_init(|| cluster.last_at.plus(Lifetime::from_secs(1)));
     }
     Ok(state)

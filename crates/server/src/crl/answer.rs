@@ -85,7 +85,7 @@ impl RevocationLists {
     /// Returns the valid certificates that are revoked, and missing in the last CRL of a removed manager.
     pub(crate) fn never_listed(&self) -> Result<Vec<v1::UnlistedRevocations>, MaintenanceError> {
         let (catalogue, state) = (self.catalogue()?, &self.managers.state);
-        let managers = state.read(|view| certus_ca::managers(view)).map_err(MaintenanceError::State)?;
+        let managers = state.read(|view| certus_ca::all_managers(view)).map_err(MaintenanceError::State)?;
         let lost =
             Vec::from_iter(managers.into_iter().filter(|one| one.removed_at.is_some()).map(|one| one.node));
         let mut all = BTreeMap::<&SpiffeId, (Vec<v1::Issuer>, BTreeSet<String>, UnixTime)>::new();

@@ -89,12 +89,12 @@ impl Catalogue {
 
 impl Source {
     fn read(view: &dyn View, now: UnixTime) -> Result<Option<Source>, StoreError> {
-        let Some(cluster) = certus_ca::cluster(view)? else { return Ok(None) };
+        let Some(cluster) = certus_ca::cluster_state(view)? else { return Ok(None) };
         // Ignore `last_at`, which changes with every command.
         let cluster = ClusterState { last_at: cluster.founded_at, ..cluster };
         Ok(Some(Source {
             cluster,
-            roots: certus_ca::roots(view)?,
+            roots: certus_ca::all_roots(view)?,
             issuers: certus_ca::all_issuers(view, now)?,
             restore: journal::last_restore(view)?.filter(|restore| !restore.is_drill),
         }))

@@ -74,7 +74,7 @@ impl JournalSeal {
         let damaged = |error| StateError::Store(error).explain();
         self.sealed.get_or_compute([applied, revision], || {
             let Some(complete_from) = journal::complete_from(view).map_err(damaged)? else { return Ok(None) };
-            let Some(cluster) = certus_ca::cluster(view).map_err(damaged)? else { return Ok(None) };
+            let Some(cluster) = certus_ca::cluster_state(view).map_err(damaged)? else { return Ok(None) };
             let rows = journal::after(view, revision).map_err(damaged)?;
             let entries = rows.iter().map(|row| self.seal_entry(&row.entry).map_err(Diagnostic::from));
             Ok(Some(SealedJournal { complete_from, cluster, entries: entries.collect::<Result<_, _>>()? }))

@@ -244,7 +244,7 @@ fn plan_wait(
         }
     }
     let has_others =
-        certus_ca::managers(view)?.iter().filter(|manager| manager.removed_at.is_none()).count() > 1;
+        certus_ca::all_managers(view)?.iter().filter(|manager| manager.removed_at.is_none()).count() > 1;
     let serves_services = certs.iter().any(|cert| !matches!(cert.holder, ServiceHolder::Workload { .. }));
     let above = held.filter(|root| ca.authority_key_id.as_ref() == Some(root));
     Ok(Some(Wait {

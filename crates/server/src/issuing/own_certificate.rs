@@ -176,7 +176,7 @@ impl OwnCertificate {
     /// Generates a key of the cluster's key type, or else of the type of the current key.
     fn new_key(&self, own: &Identity) -> Result<PrivateKey, MaintenanceError> {
         let cluster =
-            self.managers.state.read(|view| certus_ca::cluster(view)).map_err(MaintenanceError::State)?;
+            self.managers.state.read(|view| certus_ca::cluster_state(view)).map_err(MaintenanceError::State)?;
         let key_type = cluster.and_then(|cluster| cluster.key_type());
         PrivateKey::generate(key_type.unwrap_or_else(|| own.leaf().public_key.key_type()))
             .map_err(MaintenanceError::Key)

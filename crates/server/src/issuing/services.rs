@@ -205,7 +205,7 @@ impl ServiceIssuance {
     }
 
     pub(crate) fn cluster(&self) -> Result<ClusterState, MaintenanceError> {
-        let cluster = self.managers.state.read(|view| certus_ca::cluster(view));
+        let cluster = self.managers.state.read(|view| certus_ca::cluster_state(view));
         cluster.map_err(MaintenanceError::State)?.ok_or(MaintenanceError::NoIdentity)
     }
 

@@ -64,7 +64,7 @@ impl UnknownCertificates {
         now: UnixTime,
     ) -> Result<OnRecord, StoreError> {
         let is_known = peer.identity.is_none() || certus_ca::cert(view, &peer.cert)?.is_some();
-        if is_known || certus_ca::cluster(view)?.is_none() {
+        if is_known || certus_ca::cluster_state(view)?.is_none() {
             return Ok(OnRecord::Yes);
         }
         let leaf = chain.first().and_then(|der| certus_pki::Certificate::from_der(der).ok());

@@ -48,7 +48,7 @@ pub(crate) fn active_root(view: &dyn View) -> Result<Option<SigningRoot>, StoreE
 
 /// Returns the cluster's state together with the root that signs issuers.
 pub(crate) fn signing_root(view: &dyn View) -> Result<Option<(ClusterState, SigningRoot)>, StoreError> {
-    let Some((cluster, mut root)) = certus_ca::cluster(view)?.zip(active_root(view)?) else {
+    let Some((cluster, mut root)) = certus_ca::cluster_state(view)?.zip(active_root(view)?) else {
         return Ok(None);
     };
     root.is_awaited = certus_ca::company(view, cluster.last_at)?.is_some_and(|company| company.is_awaited);

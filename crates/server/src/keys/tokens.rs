@@ -65,7 +65,7 @@ pub(crate) fn new_issuer_key(
 /// Returns the keys of all roots and issuers that the cluster has ever had.
 pub(crate) fn keys_on_record(view: &dyn View, now: UnixTime) -> Result<Vec<Sha256>, StoreError> {
     let issuers = certus_ca::all_issuers(view, now)?.into_iter().map(|issuer| issuer.key_hash);
-    Ok(issuers.chain(certus_ca::roots(view)?.into_iter().map(|root| root.key_hash)).collect())
+    Ok(issuers.chain(certus_ca::all_roots(view)?.into_iter().map(|root| root.key_hash)).collect())
 }
 
 impl ManagerDir {

@@ -93,7 +93,7 @@ impl Manager {
 
 /// Returns a manager that was removed as compromised and has not joined again.
 fn compromised(view: &dyn View) -> Result<Option<SpiffeId>, StoreError> {
-    for manager in certus_ca::managers(view)? {
+    for manager in certus_ca::all_managers(view)? {
         let state = certus_ca::node(view, &manager.node)?.map(|node| node.state);
         if matches!(state, Some(NodeState::Revoked { reason: Reason::KeyCompromise, .. })) {
             return Ok(Some(manager.node));

@@ -138,7 +138,7 @@ impl Export {
     fn entries(&self, after: u64, limit: usize) -> io::Result<Vec<v1::AuditEntry>> {
         let after = certus_ca::after_audit_record(after);
         let entries =
-            self.state.scan(|view| audit_entries(view, certus_ca::audit(view, Some(&after), limit)?.items));
+            self.state.scan(|view| audit_entries(view, certus_ca::list_audit(view, Some(&after), limit)?.items));
         entries.map_err(|error| io::Error::other(error.to_string()))
     }
 

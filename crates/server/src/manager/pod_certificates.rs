@@ -55,7 +55,7 @@ impl Manager {
     pub async fn issue_to_pod(&self, order: PodOrder) -> Result<PodCertificate, Diagnostic> {
         let state = &self.context.state;
         let services = &self.context.services;
-        let cluster = state.read(|view| certus_ca::cluster(view))?;
+        let cluster = state.read(|view| certus_ca::cluster_state(view))?;
         let lifetime = cluster.map_or(LIFETIME_MIN, |cluster| cluster.settings.leaf_lifetime);
         if lifetime < LIFETIME_MIN {
             let message = "the certificates of this cluster expire too soon for Kubernetes";

@@ -48,7 +48,7 @@ impl StoredManager {
         for id in node_dir.enrolled(Role::Manager).map_err(StartError::Files)? {
             let cluster_key = dir.cluster_key().map_err(StartError::Keys)?;
             let files = node_dir.identity(Role::Manager, &id);
-            let cluster = match certus_ca::cluster(&view).map_err(damaged)? {
+            let cluster = match certus_ca::cluster_state(&view).map_err(damaged)? {
                 Some(cluster) => cluster.name,
                 // A new manager knows its cluster by its certificate. Its key may be locked.
                 None => match files.look().map_err(StartError::Files)? {
@@ -128,7 +128,7 @@ pub(crate) fn check(state: &ReplicatedState, accepted: bool) -> Result<(), Start
     }
     let view = state.replica.view().map_err(StartError::Storage)?;
     let applied = UnixTime::from_secs(view.at().map_err(StartError::Storage)?);
-    let cluster = certus_ca::cluster(&view);
+    let cluster = certus_ca::cluster_state(&view);
     let cluster = cluster.map_err(|error| StartError::State(StateError::Store(error)))?;
     let Some(known) = cluster.map(|cluster| cluster.last_at.max(applied)) else { return Ok(()) };
     let now = state.now();

@@ -198,7 +198,7 @@ pub(crate) async fn catch_up(
 ) -> Result<(), StartError> {
     let replica = &managers.state.replica;
     let is_known = || {
-        let cluster = managers.state.read(|view| certus_ca::cluster(view));
+        let cluster = managers.state.read(|view| certus_ca::cluster_state(view));
         cluster.map(|cluster| cluster.is_some()).map_err(StartError::State)
     };
     if replica.is_member() && is_known()? {

@@ -42,7 +42,7 @@ pub(crate) struct FormerManagers {
 
 impl FormerManagers {
     pub(crate) fn new(managers: Arc<Managers>, dir: ManagerDir) -> FormerManagers {
-        let cluster = managers.state.read(|view| certus_ca::cluster(view)).ok().flatten();
+        let cluster = managers.state.read(|view| certus_ca::cluster_state(view)).ok().flatten();
         let last_change = cluster.map_or(UnixTime::NO_END, |cluster| cluster.last_at);
         let (found, gives_way) = Default::default();
         FormerManagers { managers, dir, started: Instant::now(), last_change, found, gives_way }
@@ -124,7 +124,7 @@ impl FormerManagers {
 
     /// Returns the proof for a request. A manager that was reported as compromised lacks the newest salt.
     fn proof(&self, request: &v1::GiveWayRequest) -> Option<Vec<u8>> {
-        let cluster = self.managers.state.read(|view| certus_ca::cluster(view)).ok()??;
+        let cluster = self.managers.state.read(|view| certus_ca::cluster_state(view)).ok()??;
         let context = [request.generation.to_be_bytes(), request.restored_at.to_be_bytes()].concat();
         Some(
             self.dir

@@ -71,7 +71,7 @@ impl MembershipSync {
     }
 
     async fn pass(&mut self) -> Result<(), StateError> {
-        let all = self.managers.state.read(|view| certus_ca::managers(view))?;
+        let all = self.managers.state.read(|view| certus_ca::all_managers(view))?;
         if all.is_empty() {
             return Ok(());
         }

@@ -157,7 +157,7 @@ fn recovery(log: &Replayed, by: &SpiffeId) -> Result<Vec<Command>, StoreError> {
     let mut commands = migration::steps(&log.whole, by)?;
     commands.push(BeginGeneration { backup_made_at: None, generation: None, by: by.clone() }.into());
     let after = certus_ca::revision(&log.committed)?;
-    if let Some(cluster) = certus_ca::cluster(&log.whole)?
+    if let Some(cluster) = certus_ca::cluster_state(&log.whole)?
         && after < cluster.epoch.revision
         && certus_ca::uses(&log.whole, Feature::Journal)?
     {
@@ -213,7 +213,7 @@ impl StoppedManager {
         let log = self.replay()?;
         let read = |view: &dyn View| {
             let Some(manager) = self.identity(view)? else { return Ok(None) };
-            let managers = certus_ca::managers(view)?;
+            let managers = certus_ca::all_managers(view)?;
             let epoch = certus_ca::epoch(view)?;
             let effects = certus_ca::preview(view, now, &recovery(&log, &manager)?)?;
             Ok(Some(effects.map(|effects| RecoveryPreview {
@@ -236,7 +236,7 @@ impl StoppedManager {
 
     /// Returns the identity in the directory that is an active manager on record.
     fn identity(&self, view: &dyn View) -> Result<Option<SpiffeId>, StoreError> {
-        let Some(cluster) = certus_ca::cluster(view)? else { return Ok(None) };
+        let Some(cluster) = certus_ca::cluster_state(view)? else { return Ok(None) };
         for id in &self.ids {
             let identity = SpiffeId { cluster: cluster.name.clone(), role: Role::Manager, id: id.clone() };
             if certus_ca::node(view, &identity)?.is_some_and(|record| record.state == NodeState::Active) {

@@ -113,7 +113,7 @@ pub(crate) fn last_issuer_expiries(
     let mut issuers = certus_ca::all_issuers(view, cluster.founded_at)?;
     issuers.retain(|issuer| issuer.purpose == purpose && issuer.state == IssuerState::Signing);
     let filter = NodeFilter { role: Some(Role::Manager), active: true, ..Default::default() };
-    let managers = certus_ca::nodes(view, &filter, None, MANAGERS_MAX)?;
+    let managers = certus_ca::list_nodes(view, &filter, None, MANAGERS_MAX)?;
     let ends = managers.items.into_iter().map(|manager| {
         let own =
             issuers.iter().filter(|issuer| issuer.manager.as_ref().is_none_or(|of| *of == manager.identity));

@@ -124,7 +124,7 @@ fn next_issuer_due(view: &dyn View, now: UnixTime) -> Result<Option<UnixTime>, S
         .iter()
         .filter_map(last_of)
         .min()
-        .zip(certus_ca::cluster(view)?)
+        .zip(certus_ca::cluster_state(view)?)
         .map(|(end, cluster)| cluster.issuer_due(end)))
 }
 

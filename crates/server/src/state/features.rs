@@ -55,7 +55,7 @@ pub(crate) fn commands_to_use(
     last: Feature,
     by: &SpiffeId,
 ) -> Result<Vec<Command>, StoreError> {
-    let members: Vec<MemberId> = certus_ca::managers(view)?.iter().map(|manager| manager.member).collect();
+    let members: Vec<MemberId> = certus_ca::all_managers(view)?.iter().map(|manager| manager.member).collect();
     Ok(missing(view, last)?.into_iter().map(|feature| command(feature, &members, by)).collect())
 }
 

@@ -41,7 +41,7 @@ impl Managers {
     /// Returns the managers on record that were not removed, ordered by member number.
     pub(crate) fn present(&self) -> Result<Vec<ManagerRecord>, StateError> {
         self.state.read(|view| {
-            let all = certus_ca::managers(view)?;
+            let all = certus_ca::all_managers(view)?;
             Ok(all.into_iter().filter(|manager| manager.removed_at.is_none()).collect())
         })
     }
@@ -130,7 +130,7 @@ impl Managers {
 
     /// Returns true if the root is online, so that every manager can decrypt its key.
     pub(crate) fn root_is_online(&self) -> Result<bool, StateError> {
-        let roots = self.state.read(|view| certus_ca::roots(view))?;
+        let roots = self.state.read(|view| certus_ca::all_roots(view))?;
         Ok(roots.iter().any(|root| root.active && !root.key_sealed.is_empty()))
     }
 
@@ -289,7 +289,7 @@ pub(crate) fn expired_worker(state: &ReplicatedState, peer: &Peer) -> Option<Pin
 /// revoked managers (I10).
 fn known_keys(view: &StateView) -> Result<BTreeMap<SpiffeId, PinnedPeer>, StoreError> {
     let mut known = BTreeMap::new();
-    for manager in certus_ca::managers(view)? {
+    for manager in certus_ca::all_managers(view)? {
         let Some(record) = certus_ca::node(view, &manager.node)? else { continue };
         let last = certus_ca::last_certs(view, &record)?.into_iter();
         let peer = match record.state {

@@ -51,7 +51,7 @@ impl OlderData {
     pub(crate) async fn resume(&self) -> Result<(), StateError> {
         let state = &self.managers.state;
         let workers = NodeFilter { role: Some(Role::Worker), ..NodeFilter::default() };
-        let workers = state.read(|view| certus_ca::nodes(view, &workers, None, 1))?;
+        let workers = state.read(|view| certus_ca::list_nodes(view, &workers, None, 1))?;
         if !state.replica.is_alone() || workers.items.is_empty() {
             return Ok(());
         }

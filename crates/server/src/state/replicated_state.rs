@@ -264,7 +264,7 @@ impl ReplicatedState {
     /// Returns true if this manager's state is certainly incomplete: it lacks this manager or the leader.
     pub(crate) fn is_partial(&self) -> bool {
         let knows = |leader: MemberId| {
-            self.read(|view| certus_ca::managers(view))
+            self.read(|view| certus_ca::all_managers(view))
                 .is_ok_and(|all| all.iter().any(|one| one.member == leader))
         };
         !self.replica.is_member() || !self.replica.status().leader.is_none_or(knows)

@@ -84,7 +84,7 @@ impl Authority {
         let chain = bundle.trusted_roots().chain_for(&[joined.der.clone(), issuer.certificate().der.clone()]);
         verify_peer(&chain, &bundle, now, Purpose::Client)
             .map_err(|why| broken(format!("the last node: {why}")))?;
-        let cluster = certus_ca::cluster(known).map_err(unreadable)?.expect("a cluster");
+        let cluster = certus_ca::cluster_state(known).map_err(unreadable)?.expect("a cluster");
         let cas = certus_ca::listing_cas(known, now).map_err(unreadable)?;
         let ca = cas.iter().find(|ca| ca.key_hash == issuer.key_hash());
         let ca = ca.ok_or_else(|| broken("the last node's issuer has no list".to_owned()))?;

@@ -1,9 +1,9 @@
 //! The feature and the requester of each command of the life cycle.
 
 use certus_pki::{Feature, SpiffeId};
+use certus_subjects::tokens::CreateToken;
 
 use super::{BeginGeneration, LifeCycleCommand};
-use crate::command::CreateToken;
 
 impl LifeCycleCommand {
     /// Returns the feature that must be in use before the command is proposed.

@@ -5,22 +5,21 @@ use certus_pki::{
     AuthorityPlan, CertId, CertPlan, Certificate, Change, Issuer, Lifetime, PrivateKey, Purpose, Reason,
     Rejection, Serial, Signer, Subject, Usage, Validity, error_code, verify_peer,
 };
+use certus_subjects::cluster::{Deltas, deltas_since, epoch};
+use certus_subjects::decision::{Refusal, Reply};
+use certus_subjects::nodes::{self, Target};
+use certus_subjects::roots::{
+    self, AdoptCa, AdoptedCert, AdoptedIssuer, adopted_ca, adopted_certs, bundle, find_adopted_certs,
+    root_rotation,
+};
 
 use super::root_rotation::rotate;
-
-use crate::tests::{START, World, key, operator};
-use crate::{
-    AdoptCa, AdoptedCert, Command, Deltas, Refusal, Reply, Target, adopted_ca, adopted_certs, bundle,
-    deltas_since, epoch, find_adopted_certs, root_rotation,
-};
+use crate::command::Command;
+use crate::tests::{self, START, World, key, operator};
 
 pub(super) struct OldCa {
     root: Issuer,
     key: PrivateKey,
-}
-
-fn year() -> Validity {
-    Validity::starting(START, Lifetime::from_days(365))
 }
 
 impl OldCa {
@@ -56,6 +55,10 @@ impl OldCa {
             by: operator(),
         }
     }
+}
+
+fn year() -> Validity {
+    Validity::starting(START, Lifetime::from_days(365))
 }
 
 #[test]
@@ -108,7 +111,7 @@ fn a_compromised_root_ends_what_the_adopted_ca_signed_for_the_cluster() {
     let cross = adoption.cross.clone().unwrap();
     world.apply(&Command::AdoptCa(adoption)).unwrap();
     let node = world.worker(1, "web-1");
-    let leaf = crate::cert(&world.store, &node.cert).unwrap().unwrap().der;
+    let leaf = nodes::cert(&world.store, &node.cert).unwrap().unwrap().der;
     let chain = vec![leaf, world.issuer.certificate().der.clone()];
     let leads_to_ca = |world: &World| {
         let bundle = bundle(&world.store).unwrap().unwrap();
@@ -142,7 +145,7 @@ fn nodes_present_what_leads_to_the_adopted_ca() {
         world.apply(&Command::AdoptCa(adoption)).unwrap();
         let bundle = bundle(&world.store).unwrap().unwrap();
         let node = world.worker(1, "web-1");
-        let leaf = crate::cert(&world.store, &node.cert).unwrap().unwrap().der;
+        let leaf = nodes::cert(&world.store, &node.cert).unwrap().unwrap().der;
         let chain = vec![leaf, world.issuer.certificate().der.clone()];
         let chain = bundle.trusted_roots().chain_for(&chain);
         let top = Certificate::from_der(chain.last().unwrap()).unwrap();
@@ -182,17 +185,14 @@ fn a_compromised_manager_ends_the_trust_only_if_it_had_the_key() {
         let mut world = World::initialised();
         world.second_manager(2);
         let adoption = OldCa::new(None).adoption(&world, Vec::new());
-        let issuer = crate::AdoptedIssuer {
-            der: adoption.root_der.clone(),
-            key_sealed: key_sealed.into(),
-            list_number: 0,
-        };
+        let issuer =
+            AdoptedIssuer { der: adoption.root_der.clone(), key_sealed: key_sealed.into(), list_number: 0 };
         world.apply(&Command::AdoptCa(adoption)).unwrap();
         world.apply(&Command::AdoptIssuer { issuer, by: operator() }).unwrap();
         world
-            .apply(&Command::RemoveManager { node: crate::tests::manager("m2"), compromised, by: operator() })
+            .apply(&Command::RemoveManager { node: tests::manager("m2"), compromised, by: operator() })
             .unwrap();
         assert_eq!(adopted_ca(&world.store).unwrap().is_some(), is_trusted);
-        assert!(is_trusted || crate::adopted_issuers(&world.store).unwrap()[0].key_sealed.is_empty());
+        assert!(is_trusted || roots::adopted_issuers(&world.store).unwrap()[0].key_sealed.is_empty());
     }
 }

@@ -1,16 +1,22 @@
 //! Changes of one record that reach the log at the same time.
 
 use certus_pki::{Grant, KeyType, Lifetime, Role, TokenId};
+use certus_subjects::audit::{self, Event};
+use certus_subjects::cluster;
+use certus_subjects::decision::{Refusal, Reply, RuleRefusal};
+use certus_subjects::rules::{self, AdmissionRule};
+use certus_subjects::settings::{self, Policy, Setting};
+use certus_subjects::tokens::{self, CreateToken, Terms};
 
 use super::rules::rule;
+use crate::command::Command;
+use crate::command::amendment::Amendment;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::format::{decode_logged, encode_for_log};
 use crate::tests::{World, id, operator, secret};
-use crate::{
-    AdmissionRule, Amendment, Command, CreateToken, LifeCycleCommand, Policy, Refusal, Reply, RuleRefusal,
-    Setting, Terms, read,
-};
 
 const HOUR: Lifetime = Lifetime::from_hours(1);
+
 const DAY: Lifetime = Lifetime::from_hours(24);
 
 /// Applies the amendment as the log has it.
@@ -47,13 +53,13 @@ fn an_amendment_keeps_what_it_does_not_name() {
         }
         let view = &world.store;
         let policy = Policy { recover_within: HOUR, forget_after: Some(Lifetime::from_hours(2400)) };
-        assert_eq!(read::policy(view).unwrap(), policy);
-        let cluster = read::cluster(view).unwrap().unwrap();
+        assert_eq!(settings::policy(view).unwrap(), policy);
+        let cluster = cluster::cluster_state(view).unwrap().unwrap();
         assert_eq!([Role::Worker, Role::Client].map(|role| cluster.lifetime_of(role)), [DAY, HOUR]);
         assert_eq!(cluster.key_type(), Some(KeyType::P384));
         let terms = Terms { leaf_lifetime: Some(HOUR), forget_after: Some(DAY), profiles: Vec::new() };
-        assert_eq!(read::terms(view, &token).unwrap(), Some(terms));
-        assert_eq!(crate::names_of_token(view, &token).unwrap(), Some(names(&["new.internal"])));
+        assert_eq!(tokens::terms(view, &token).unwrap(), Some(terms));
+        assert_eq!(tokens::names_of_token(view, &token).unwrap(), Some(names(&["new.internal"])));
         amendments.reverse();
     }
 }
@@ -71,14 +77,14 @@ fn settings_change_together_or_not_at_all() {
         ])
     };
     let state = |world: &World| {
-        let cluster = read::cluster(&world.store).unwrap().unwrap();
+        let cluster = cluster::cluster_state(&world.store).unwrap().unwrap();
         (
             cluster.settings.leaf_lifetime,
             cluster.urls.current,
-            read::policy(&world.store).unwrap().forget_after,
+            settings::policy(&world.store).unwrap().forget_after,
         )
     };
-    let last = |world: &World| read::audit(&world.store, None, 1000).unwrap().items.pop().unwrap();
+    let last = |world: &World| audit::list_audit(&world.store, None, 1000).unwrap().items.pop().unwrap();
     let before = state(&world);
     assert!(matches!(amend(&mut world, patch(HOUR)), Err(Refusal::OutOfBounds { .. })));
     assert_eq!(state(&world), before);
@@ -86,7 +92,7 @@ fn settings_change_together_or_not_at_all() {
     assert!(refused.refused.is_some());
     assert_eq!(
         refused.event,
-        crate::Event::PolicySet(vec![Setting::RecoverWithin(DAY), Setting::ForgetAfter(Some(HOUR))])
+        Event::PolicySet(vec![Setting::RecoverWithin(DAY), Setting::ForgetAfter(Some(HOUR))])
     );
     amend(&mut world, patch(DAY)).unwrap();
     assert_eq!(state(&world), (DAY, Some(url.clone()), Some(DAY)));
@@ -100,7 +106,7 @@ fn a_rule_that_has_changed_since_it_was_read_is_not_replaced() {
     world
         .apply(&LifeCycleCommand::SetRule { rule: first.clone(), replace: false, by: operator() }.into())
         .unwrap();
-    let version = read::admission_rule(&world.store, &id("vms")).unwrap().unwrap().version;
+    let version = rules::admission_rule(&world.store, &id("vms")).unwrap().unwrap().version;
     let shorter = Box::new(AdmissionRule { token_lifetime_max: HOUR, ..first.clone() });
     let named = Box::new(AdmissionRule { names: vec!["vm.internal".to_owned()], ..first });
     // The client may repeat a request whose reply was lost.

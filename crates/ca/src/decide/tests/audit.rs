@@ -3,13 +3,16 @@
 use std::net::IpAddr;
 
 use certus_pki::Signer;
+use certus_subjects::audit::{self, AuditRecord, Event, audit_end, audit_hash};
+use certus_subjects::decision::{Refusal, RenewalDenied};
+use certus_subjects::nodes::RenewRequest;
 
-use crate::record::AuditRecord;
+use crate::command::Command;
+use crate::decide::apply_from;
 use crate::tests::{World, key, operator};
-use crate::{Command, Event, Refusal, RenewRequest, RenewalDenied, apply_from, audit, audit_end, audit_hash};
 
 fn records(world: &World) -> Vec<AuditRecord> {
-    audit(&world.store, None, 100).unwrap().items
+    audit::list_audit(&world.store, None, 100).unwrap().items
 }
 
 #[test]

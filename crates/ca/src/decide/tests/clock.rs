@@ -1,11 +1,16 @@
 //! The cluster's time goes back on an admin's word: nothing that has expired or was withdrawn returns.
 
 use certus_pki::{Lifetime, SpiffeId, UnixTime};
+use certus_subjects::cluster::{self, earliest_record_of, had_expired};
+use certus_subjects::decision::{Refusal, Reply};
+use certus_subjects::issuers;
+use certus_subjects::nodes::Target;
+use certus_subjects::roots::bundle;
+use certus_subjects::tokens::CreateToken;
 
 use super::rules;
-use crate::read::{earliest_record_of, had_expired};
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{START, World, key, manager, operator};
-use crate::{LifeCycleCommand, Refusal, Reply, Target, bundle};
 
 const DAY: Lifetime = Lifetime::from_days(1);
 
@@ -24,10 +29,10 @@ fn set_back(world: &mut World, to: UnixTime, by: SpiffeId) -> Result<Reply, Refu
 fn i5_tokens_that_had_expired_stay_closed_and_the_others_work() {
     let mut world = World::initialised();
     world.create(world.token(1)).unwrap();
-    world.create(crate::CreateToken { ttl: Lifetime::from_days(20), ..world.token(2) }).unwrap();
+    world.create(CreateToken { ttl: Lifetime::from_days(20), ..world.token(2) }).unwrap();
     write_ahead(&mut world, 10);
     set_back(&mut world, START.plus(Lifetime::from_minutes(1)), operator()).unwrap();
-    assert_eq!(crate::cluster(&world.store).unwrap().unwrap().last_at, world.now);
+    assert_eq!(cluster::cluster_state(&world.store).unwrap().unwrap().last_at, world.now);
     for closed in [1, 200] {
         let refusal = world.join(closed, "web-1", &key()).unwrap_err();
         assert!(matches!(refusal, Refusal::TokenRevoked { .. }), "{closed}: {refusal:?}");
@@ -59,7 +64,7 @@ fn only_admins_and_managers_set_the_time_back_and_not_to_before_the_cluster() {
     assert!(matches!(set_back(&mut world, START, node.identity), Err(Refusal::NotPermitted { .. })));
     let too_early = UnixTime::from_secs(START.secs() - 1);
     assert!(matches!(set_back(&mut world, too_early, operator()), Err(Refusal::OutOfBounds { .. })));
-    assert_eq!(crate::cluster(&world.store).unwrap().unwrap().last_at, ahead);
+    assert_eq!(cluster::cluster_state(&world.store).unwrap().unwrap().last_at, ahead);
     set_back(&mut world, START, manager("m1")).unwrap();
 }
 
@@ -84,9 +89,9 @@ fn no_list_has_a_revocation_date_from_the_future() {
     write_ahead(&mut world, 10);
     world.revoke(Target::Node(stolen.identity)).unwrap();
     // The clocks are right again, and the time is not set back yet.
-    let cluster = crate::cluster(&world.store).unwrap().unwrap();
-    let cas = crate::listing_cas(&world.store, START).unwrap();
-    let entries = cas.iter().flat_map(|ca| crate::plan_lists(ca, &cluster, None, START).long.revoked);
+    let cluster = cluster::cluster_state(&world.store).unwrap().unwrap();
+    let cas = issuers::listing_cas(&world.store, START).unwrap();
+    let entries = cas.iter().flat_map(|ca| issuers::plan_lists(ca, &cluster, None, START).long.revoked);
     assert_eq!(Vec::from_iter(entries.map(|entry| entry.at)), [START]);
 }
 

@@ -1,12 +1,13 @@
 //! A restore makes an earlier certificate the newest again. Its revocation must return, also after its expiry.
 
 use certus_pki::{CertId, Lifetime};
+use certus_subjects::journal::{JournalEntry, Withdrawal};
+use certus_subjects::limits::JOURNAL_REVOCATION_SLOTS;
+use certus_subjects::nodes::{self, Target};
 
 use super::journal::{approve, give_back, lose};
 use super::rules::world;
-use crate::limits::JOURNAL_REVOCATION_SLOTS;
 use crate::tests::{World, key, worker};
-use crate::{JournalEntry, Target, Withdrawal, read};
 
 fn renew(world: &mut World, from: CertId) -> Option<CertId> {
     world.wait(Lifetime::from_minutes(10));
@@ -14,7 +15,7 @@ fn renew(world: &mut World, from: CertId) -> Option<CertId> {
 }
 
 fn outlive(world: &mut World, cert: CertId) {
-    world.now = read::cert(&world.store, &cert).unwrap().unwrap().not_after.plus(Lifetime::from_secs(1));
+    world.now = nodes::cert(&world.store, &cert).unwrap().unwrap().not_after.plus(Lifetime::from_secs(1));
 }
 
 /// Returns a restored cluster, a worker's stolen certificate, and the journal with its revocation.
@@ -56,7 +57,7 @@ fn i10_a_late_revocation_ends_the_renewals_of_an_expired_certificate() {
             outlive(&mut world, line[renewals]);
         }
         give_back(&mut world, &kept);
-        assert!(read::live_certs(&world.store, &worker("web-1"), world.now).unwrap().is_empty());
+        assert!(nodes::live_certs(&world.store, &worker("web-1"), world.now).unwrap().is_empty());
         assert!(line.into_iter().all(|cert| renew(&mut world, cert).is_none()));
     }
 }
@@ -78,6 +79,6 @@ fn a_late_revocation_spares_the_worker_whose_next_certificate_is_in_the_backup()
         outlive(&mut world, own);
     }
     give_back(&mut world, &kept);
-    assert!(read::revocation(&world.store, &stolen).unwrap().is_some());
+    assert!(nodes::revocation(&world.store, &stolen).unwrap().is_some());
     assert!(renew(&mut world, own).is_some());
 }

@@ -1,9 +1,11 @@
 //! Every manager can decode the log.
 
 use certus_pki::{Explain, error_code};
+use certus_subjects::cluster::features;
+use certus_subjects::decision::{Refusal, Reply};
 
+use crate::command::Command;
 use crate::tests::{World, manager, operator};
-use crate::{Command, Refusal, Reply, features};
 
 fn use_feature(world: &mut World, members: &[u64]) -> Result<Reply, Refusal> {
     let (feature, by) = ("new".to_owned(), manager("m1"));

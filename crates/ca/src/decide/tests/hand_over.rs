@@ -1,17 +1,26 @@
 //! Which subject may use an open join token by a rule, without its secret.
 
 use certus_pki::{Feature, Grant, Reason, Role, SpiffeId};
+use certus_subjects::blocks::{self, BlockTarget};
+use certus_subjects::decision::{Issued, Refusal};
+use certus_subjects::journal::{self, CertOrigin, Receipt};
+use certus_subjects::nodes::{self, CertRecord, NodeState, Target};
+use certus_subjects::rules::{self, AdmissionRule, Login, RuleRequest};
+use certus_subjects::tokens::{self, CreateToken};
 
 use super::journal::{approve, give_back, lose, remove, run};
-use super::rules::{admit, is_live, is_on_record, join, pass, request, rule, set, sign, world, world_with};
+use super::rules::{
+    admit, is_live, is_on_record, join, pass, request, rule, set, sign, use_feature, world, world_with,
+};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{World, key, manager, operator, worker};
-use crate::{BlockTarget, Command, CreateToken, LifeCycleCommand, RuleRequest, Target, read};
 
 /// Its certificates outlast a restore, which takes an hour.
 fn world_for_restore() -> World {
     let mut world = world();
     for rule in [rule("vms", Role::Worker, Grant::None), rule("staff", Role::Client, Grant::Admin)] {
-        set(&mut world, crate::AdmissionRule { lifetime: Some(certus_pki::Lifetime::from_hours(2)), ..rule });
+        set(&mut world, AdmissionRule { lifetime: Some(certus_pki::Lifetime::from_hours(2)), ..rule });
     }
     world
 }
@@ -70,7 +79,7 @@ fn an_id_goes_to_another_subject_only_if_a_token_names_it() {
             assert_eq!(gets(&mut world, rule, "a", node), state == "active", "{rule}, {state}");
             assert!(gets(&mut world, rule, "b", node), "{rule}, {state}");
             assert!(!gets(&mut world, rule, "a", node) && !is_live(&world, first.cert));
-            assert!(read::open_tokens(&world.store, world.now).unwrap().is_empty());
+            assert!(tokens::open_tokens(&world.store, world.now).unwrap().is_empty());
         }
     }
 }
@@ -152,7 +161,7 @@ fn a_hand_over_has_no_secret_and_closes_the_tokens_for_that_id_and_by_it() {
     hand_over(&mut world, "staff", "b", &ann);
     hand_over(&mut world, "staff", "c", &ann);
     assert!(gets(&mut world, "staff", "b", &ann));
-    assert!(read::open_tokens(&world.store, world.now).unwrap().is_empty());
+    assert!(tokens::open_tokens(&world.store, world.now).unwrap().is_empty());
     hand_over(&mut world, "vms", "d", &worker("vm"));
     assert!(world.join(b'd', "vm", &key()).is_err());
 }
@@ -162,10 +171,7 @@ fn i10_a_removed_person_stays_out_when_a_namesake_gets_her_id() {
     let mut world = world();
     set(
         &mut world,
-        crate::AdmissionRule {
-            login: Some(crate::Login::default()),
-            ..rule("staff", Role::Client, Grant::Read)
-        },
+        AdmissionRule { login: Some(Login::default()), ..rule("staff", Role::Client, Grant::Read) },
     );
     let ann = join(&mut world, "staff", "ann").unwrap().node;
     remove(&mut world, &ann);
@@ -191,10 +197,9 @@ fn i10_a_lost_certificate_is_revoked_when_it_returns_after_its_subject_or_rule_w
     for (event, is_revoked) in [("block", true), ("revoke", true), ("remove", false)] {
         let mut world = world_for_restore();
         let backup = world.store.clone();
-        let crate::Issued { node, cert, .. } = join(&mut world, "vms", "a").unwrap();
-        let admission = read::admission(&world.store, &node).unwrap().unwrap();
-        let crate::CertRecord { issued_at, not_after, .. } =
-            read::cert(&world.store, &cert).unwrap().unwrap();
+        let Issued { node, cert, .. } = join(&mut world, "vms", "a").unwrap();
+        let admission = rules::admission(&world.store, &node).unwrap().unwrap();
+        let CertRecord { issued_at, not_after, .. } = nodes::cert(&world.store, &cert).unwrap().unwrap();
         lose(&mut world, &backup);
         approve(&mut world);
         if event == "block" {
@@ -209,10 +214,10 @@ fn i10_a_lost_certificate_is_revoked_when_it_returns_after_its_subject_or_rule_w
                 },
             );
         }
-        let origin = crate::CertOrigin::Rule(admission);
-        let receipts = vec![crate::Receipt { node, cert, issued_at, not_after, origin, generation: 0 }];
+        let origin = CertOrigin::Rule(admission);
+        let receipts = vec![Receipt { node, cert, issued_at, not_after, origin, generation: 0 }];
         run(&mut world, LifeCycleCommand::RecordWitness { witness: None, receipts, by: manager("m1") });
-        assert_eq!(read::revocation(&world.store, &cert).unwrap().is_some(), is_revoked, "{event}");
+        assert_eq!(nodes::revocation(&world.store, &cert).unwrap().is_some(), is_revoked, "{event}");
     }
 }
 
@@ -231,7 +236,7 @@ fn after_a_restore_the_withdrawal_of_a_former_subject_spares_the_id_of_its_succe
         &mut world,
         LifeCycleCommand::RemoveRule { name: "vms".parse().unwrap(), revoke: true, by: operator() },
     );
-    assert_eq!(read::node(&world.store, &node).unwrap().unwrap().state, crate::NodeState::Active);
+    assert_eq!(nodes::node(&world.store, &node).unwrap().unwrap().state, NodeState::Active);
 }
 
 #[test]
@@ -288,9 +293,9 @@ fn i10_a_subject_that_was_stolen_and_replaced_before_an_upgrade_loses_its_id() {
     world.apply(&command.into()).unwrap();
     pass(&mut world, 2);
     assert!(!is_on_record(&world, &a) && !gets(&mut world, "vms", "a", &a));
-    later.into_iter().for_each(|feature| super::rules::use_feature(&mut world, feature));
+    later.into_iter().for_each(|feature| use_feature(&mut world, feature));
     let has_lost = |node: &SpiffeId| {
-        read::has_lost_id(&world.store, node, &request(&world, "vms", node.id.as_str()).subject).unwrap()
+        blocks::has_lost_id(&world.store, node, &request(&world, "vms", node.id.as_str()).subject).unwrap()
     };
     assert!(has_lost(&a) && !has_lost(&b));
 }
@@ -298,30 +303,27 @@ fn i10_a_subject_that_was_stolen_and_replaced_before_an_upgrade_loses_its_id() {
 #[test]
 fn i10_no_token_replaces_a_stolen_machine_of_a_scale_set() {
     let mut world = world();
-    set(
-        &mut world,
-        crate::AdmissionRule { id: Some("web_*".into()), ..rule("set", Role::Worker, Grant::None) },
-    );
+    set(&mut world, AdmissionRule { id: Some("web_*".into()), ..rule("set", Role::Worker, Grant::None) });
     let node = worker("web_host-0123abcd");
     assert!(gets(&mut world, "set", "a", &node));
     world.create(replacing(&world, 2, &node)).unwrap();
     world.revoke(Target::Node(node.clone())).unwrap();
     assert!(world.join(2, node.id.as_str(), &key()).is_err());
-    assert!(matches!(world.create(replacing(&world, 4, &node)), Err(crate::Refusal::OutOfBounds { .. })));
+    assert!(matches!(world.create(replacing(&world, 4, &node)), Err(Refusal::OutOfBounds { .. })));
 }
 
 #[test]
 fn a_returned_block_of_a_stolen_subject_spares_the_id_of_its_successor() {
     let mut world = world_for_restore();
-    let crate::Issued { node, cert, .. } = join(&mut world, "vms", "a").unwrap();
+    let Issued { node, cert, .. } = join(&mut world, "vms", "a").unwrap();
     let (backup, subject) = (world.store.clone(), request(&world, "vms", "a").subject);
     block(&mut world, BlockTarget::Subject(subject));
     hand_over(&mut world, "vms", "b", &node);
     assert!(gets(&mut world, "vms", "b", &node));
     let mut kept = lose(&mut world, &backup);
-    read::journal::sort_for_recovery(&mut kept);
+    journal::sort_for_recovery(&mut kept);
     give_back(&mut world, &kept);
     approve(&mut world);
-    assert_eq!(read::node(&world.store, &node).unwrap().unwrap().state, crate::NodeState::Active);
+    assert_eq!(nodes::node(&world.store, &node).unwrap().unwrap().state, NodeState::Active);
     assert!(!is_live(&world, cert) && !gets(&mut world, "vms", "a", &node));
 }

@@ -3,11 +3,12 @@
 use std::ops::Bound::Unbounded;
 
 use certus_pki::{Feature, Grant, Lifetime, Reason, Role};
+use certus_subjects::blocks::{self, BlockTarget};
+use certus_subjects::store::{Row, Store, Table, View};
 
 use super::rules::{join, rule};
-use crate::store::{Row, Store, Table, View};
-use crate::tests::{World, id, identity, operator};
-use crate::{BlockTarget, LifeCycleCommand, read};
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::tests::{self, World, id, identity, operator};
 
 fn history_rows(world: &World) -> Vec<Row> {
     let mut rows = world.store.scan(Table::Meta, Unbounded, Unbounded, usize::MAX).unwrap();
@@ -36,7 +37,7 @@ fn with_deleted_login(features: &[Feature]) -> World {
     set_rule(&mut world);
     log_in(&mut world, 2);
     world.wait(Lifetime::from_hours(72));
-    let (node, by) = (identity(Role::Client, "ann"), crate::tests::manager("m1"));
+    let (node, by) = (identity(Role::Client, "ann"), tests::manager("m1"));
     world.apply(&LifeCycleCommand::Forget { node, by }.into()).unwrap();
     world
         .apply(&LifeCycleCommand::RemoveRule { name: id("staff"), revoke: false, by: operator() }.into())
@@ -63,7 +64,7 @@ fn an_upgraded_cluster_blocks_a_deleted_login_without_its_audit_log() {
                 &LifeCycleCommand::Block { target: target.clone(), reason, message, by: operator() }.into(),
             )
             .unwrap();
-        let subjects = read::block(&world.store, &target).unwrap().unwrap().subjects;
+        let subjects = blocks::block(&world.store, &target).unwrap().unwrap().subjects;
         assert_eq!(Vec::from_iter(subjects.iter().map(|subject| subject.sub.as_str())), ["ann"]);
     }
 }

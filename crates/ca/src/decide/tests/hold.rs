@@ -1,16 +1,19 @@
 //! Which operators are held after a restore, and what ends that.
 
 use certus_pki::{Grant, Lifetime, Reason, Role};
+use certus_subjects::blocks::BlockTarget;
+use certus_subjects::decision::RuleRefusal;
+use certus_subjects::journal::{self, JournalRow, Withdrawal, Witness};
+use certus_subjects::nodes::{self, Target};
+use certus_subjects::rules;
+use certus_subjects::tokens::CreateToken;
 
 use super::journal::{admit_admin, approve, give_back, lose, remove, run};
-use super::restored::restore;
+use super::restored;
 use super::rules::{join, rule, set, world};
-use crate::read::journal;
+use crate::command::Command;
+use crate::command::life_cycle::{BeginGeneration, LifeCycleCommand};
 use crate::tests::{World, identity, manager, operator, worker};
-use crate::{
-    BeginGeneration, BlockTarget, Command, CreateToken, JournalRow, LifeCycleCommand, RuleRefusal, Target,
-    Withdrawal, Witness, read,
-};
 
 /// Restores a cluster with the admins ann and bob, the operator cat, a rule for admins, and these workers.
 fn restored(workers: &[&str]) -> World {
@@ -23,7 +26,7 @@ fn restored(workers: &[&str]) -> World {
     }
     run(&mut world, grant("cat", Grant::Operate));
     world.wait(Lifetime::from_secs(10));
-    restore(&mut world);
+    restored::restore(&mut world);
     run(&mut world, LifeCycleCommand::HoldOperators { except: Some(operator()), by: manager("m1") });
     world
 }
@@ -122,7 +125,7 @@ fn i10_admins_by_a_rule_wait_until_they_are_confirmed_or_log_in_after_their_rule
 
     set(&mut world, rule("staff", Role::Client, Grant::Read));
     assert!(world.apply(&grant(eve.id.as_str(), Grant::Admin)).is_err());
-    assert_eq!(read::grant_of(&world.store, &eve), Ok(Grant::Read));
+    assert_eq!(nodes::grant_of(&world.store, &eve), Ok(Grant::Read));
 }
 
 #[test]
@@ -138,7 +141,7 @@ fn i10_a_second_restore_holds_admins_again_and_names_the_gap_of_the_first() {
     );
     run(&mut world, grant("bob", Grant::Admin));
 
-    restore(&mut world);
+    restored::restore(&mut world);
     run(&mut world, LifeCycleCommand::HoldOperators { except: Some(operator()), by: manager("m1") });
     returns(&mut world, "a", true);
     approve(&mut world);
@@ -151,7 +154,7 @@ fn i10_an_unfinished_restore_leaves_its_gap_even_if_all_workers_have_returned() 
     let mut world = restored(&["a"]);
     let known = world.now;
     returns(&mut world, "a", true);
-    restore(&mut world);
+    restored::restore(&mut world);
     assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().hold.unwrap().earlier_gap, Some(known));
 }
 
@@ -182,8 +185,8 @@ fn i10_a_confirmation_cancels_no_withdrawal_and_one_by_a_removed_admin_is_only_u
         set(&mut world, rule("staff", Role::Client, grant));
         give_back(&mut world, &kept);
         assert_eq!(held(&world), ["bob"]);
-        assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "pal")), Ok(Grant::None));
-        assert_eq!(read::admission_rule(&world.store, &staff), Ok(None));
+        assert_eq!(nodes::grant_of(&world.store, &identity(Role::Client, "pal")), Ok(Grant::None));
+        assert_eq!(rules::admission_rule(&world.store, &staff), Ok(None));
         let is_shown = |row: &JournalRow| {
             row.returned_by.is_some()
                 && matches!(row.entry.withdrawal, Withdrawal::AdmissionRule { left: None, .. })
@@ -200,5 +203,5 @@ fn i10_the_admins_that_a_thief_has_confirmed_end_with_her() {
     run(&mut world, grant("ann", Grant::Admin));
     run(&mut world, Command::SetGrant { node: bob.clone(), grant: Grant::Admin, by: ann.clone() });
     run(&mut world, LifeCycleCommand::ReportOperator { node: ann, by: operator() });
-    assert_eq!(read::grant_of(&world.store, &bob), Ok(Grant::None));
+    assert_eq!(nodes::grant_of(&world.store, &bob), Ok(Grant::None));
 }

@@ -1,9 +1,13 @@
 //! What a token keeps of the node that it replaces.
 
 use certus_pki::{Grant, Lifetime, Role, San, SpiffeId, TokenId};
+use certus_subjects::cluster;
+use certus_subjects::nodes::{Inheritance, Target, inheritance};
+use certus_subjects::tokens::{CreateToken, Terms};
 
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{World, id, identity, key, operator, secret, worker};
-use crate::{Command, CreateToken, Inheritance, LifeCycleCommand, Target, Terms, inheritance};
 
 fn world() -> World {
     let mut world = World::initialised();
@@ -25,7 +29,7 @@ fn a_replacement_keeps_the_current_names_and_no_more_than_its_creator_may_give()
     let name = |text: &str| vec![text.parse::<San>().unwrap()];
     world.create(CreateToken { sans: name("old.internal"), ..world.token(2) }).unwrap();
     world.join(2, "web-1", &key()).unwrap();
-    let usual = crate::cluster(&world.store).unwrap().unwrap().lifetime_of(Role::Worker);
+    let usual = cluster::cluster_state(&world.store).unwrap().unwrap().lifetime_of(Role::Worker);
     let (shorter, longer) = (Lifetime::from_hours(1), Lifetime::from_secs(usual.secs() + 1));
     for (lifetime, by, expected) in
         [(shorter, &ann, Some(shorter)), (longer, &ann, None), (longer, &operator(), Some(longer))]

@@ -5,11 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use certus_pki::{CertId, Grant, Lifetime, PrivateKey, Role, SpiffeId, TokenId, UnixTime};
+use certus_subjects::decision::{Refusal, Reply};
+use certus_subjects::nodes::{
+    self, CertFilter, JoinRequest, NodeState, RenewRequest, Target, cert, find_node, node,
+};
+use certus_subjects::store::{MemStore, Row, Table, View};
+use certus_subjects::tables::state_hash;
+use certus_subjects::{cluster, tokens};
 use proptest::prelude::*;
 
-use crate::store::{MemStore, Row, Table, View};
-use crate::tests::{START, World, id, key, operator, secret, settings, worker};
-use crate::{Command, NodeState, RenewRequest, Reply, Target, apply, cert, find_node, node, state_hash};
+use crate::command::Command;
+use crate::decide::apply;
+use crate::format::{decode_cert, decode_command, decode_node, decode_token, encode_command};
+use crate::tests::{self, START, World, id, key, operator, secret, worker};
 
 /// One random step. The numbers are small, so that steps affect the same objects.
 #[derive(Clone, Debug)]
@@ -26,6 +34,67 @@ enum Step {
     RepeatSerial,
     Replay { index: usize },
     Wait { hours: u32 },
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..Default::default() })]
+
+    #[test]
+    fn i8_a_refused_command_changes_nothing(steps in prop::collection::vec(step(), 1..60)) {
+        run(&steps, |before, after, command, reply| {
+            if reply.is_err() {
+                assert_eq!(rows_without_audit(before), rows_without_audit(after), "{command:?}");
+                let authenticated = !matches!(command, Command::Genesis(_) | Command::Admit { .. });
+                let grown = rows(after, Table::Audit).len() - rows(before, Table::Audit).len();
+                assert_eq!(grown, usize::from(authenticated), "{command:?}");
+            }
+            check_indexes(after);
+        });
+    }
+
+    #[test]
+    fn i2_equal_logs_give_equal_state(steps in prop::collection::vec(step(), 1..60)) {
+        let world = run(&steps, |_, _, _, _| ());
+        let mut replica = MemStore::default();
+        for (at, command) in &world.log {
+            // Decoded first, like on a replica.
+            let bytes = encode_command(command);
+            let command = decode_command(&bytes).unwrap();
+            apply(&mut replica, *at, &command).unwrap().ok();
+        }
+        prop_assert_eq!(state_hash(&replica).unwrap(), state_hash(&world.store).unwrap());
+        prop_assert_eq!(replica, world.store);
+    }
+
+    #[test]
+    fn i10_what_was_revoked_stays_revoked(steps in prop::collection::vec(step(), 1..60)) {
+        let mut revoked_before: BTreeMap<SpiffeId, BTreeSet<CertId>> = BTreeMap::new();
+        run(&steps, |before, after, command, reply| {
+            match (command, reply) {
+                (Command::Revoke { target: Target::Node(node), .. }, Ok(_)) => {
+                    revoked_before.insert(node.clone(), held(after, node).into_iter().collect());
+                }
+                (Command::Renew { request, .. }, Ok(_)) => {
+                    assert!(!revoked_before.get(&request.node).is_some_and(|certs| certs.contains(&request.from)));
+                }
+                (Command::Admit { request, .. }, Ok(Reply::Admitted(issued)))
+                    if node(before, &issued.node).unwrap().is_some() && !issued.existing =>
+                {
+                    let token = tokens::token(before, &TokenId::from(request.secret_hash)).unwrap().unwrap();
+                    assert!(token.replace && token.id.as_ref() == Some(&issued.node.id));
+                }
+                _ => (),
+            }
+            for certs in revoked_before.values() {
+                for revoked in certs {
+                    let record = cert(after, revoked).unwrap().unwrap();
+                    // Certificates that had expired before their node was revoked are not revoked.
+                    let last_at = cluster::cluster_state(after).unwrap().unwrap().last_at;
+                    assert!(!record.is_live(START) || record.not_after < last_at);
+                }
+            }
+        });
+    }
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -62,7 +131,7 @@ const KEYS: usize = 8;
 /// nevertheless.
 fn command(world: &mut World, keys: &[PrivateKey], step: &Step) -> Option<Command> {
     match step {
-        Step::Found => Some(world.genesis(settings())),
+        Step::Found => Some(world.genesis(tests::settings())),
         Step::Token { token, named, uses, replace, role, grant, days } => {
             let mut create = world.token(*token);
             create.id = named.map(name);
@@ -125,9 +194,9 @@ fn command(world: &mut World, keys: &[PrivateKey], step: &Step) -> Option<Comman
 }
 
 /// Joins with a token that can admit the node, if there is one.
-fn token_ask(world: &World, token: u8, node: u8, key: &PrivateKey) -> crate::JoinRequest {
+fn token_ask(world: &World, token: u8, node: u8, key: &PrivateKey) -> JoinRequest {
     let live = (0..20).filter(|number| {
-        let found = crate::token(&world.store, &TokenId::from(secret(*number))).unwrap();
+        let found = tokens::token(&world.store, &TokenId::from(secret(*number))).unwrap();
         found.is_some_and(|found| found.is_live(world.now) && found.id.is_none_or(|id| id == name(node)))
     });
     let numbers: Vec<u8> = live.collect();
@@ -136,7 +205,8 @@ fn token_ask(world: &World, token: u8, node: u8, key: &PrivateKey) -> crate::Joi
 }
 
 fn against_the_plan(world: &mut World, identity: SpiffeId, key: &PrivateKey) -> Vec<u8> {
-    let plan = settings().plan(identity, certus_pki::Signer::public_key(key).clone(), Vec::new(), world.now);
+    let plan =
+        tests::settings().plan(identity, certus_pki::Signer::public_key(key).clone(), Vec::new(), world.now);
     let serial = world.serial();
     world.issuer.sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial, &world.issuer_key).unwrap()
 }
@@ -155,13 +225,13 @@ fn rows(store: &MemStore, table: Table) -> Vec<Row> {
 
 fn every(store: &MemStore) -> Vec<CertId> {
     let rows = rows(store, Table::Certs);
-    rows.iter().map(|(_, value)| crate::format::decode_cert(value).unwrap().cert).collect()
+    rows.iter().map(|(_, value)| decode_cert(value).unwrap().cert).collect()
 }
 
 /// A node's certificates, oldest first.
 fn held(store: &MemStore, identity: &SpiffeId) -> Vec<CertId> {
-    let filter = crate::CertFilter { node: Some(identity.clone()), ..Default::default() };
-    let page = crate::certs(store, &filter, None, 100).unwrap();
+    let filter = CertFilter { node: Some(identity.clone()), ..Default::default() };
+    let page = nodes::list_certs(store, &filter, None, 100).unwrap();
     page.items.into_iter().map(|record| record.cert).collect()
 }
 
@@ -181,18 +251,18 @@ fn check_indexes(store: &MemStore) {
     assert_eq!(certs.len(), rows(store, Table::ByNode).len());
     let mut due = BTreeSet::new();
     for (_, value) in rows(store, Table::Nodes) {
-        let node = crate::format::decode_node(&value).unwrap();
+        let node = decode_node(&value).unwrap();
         let newest = cert(store, &node.newest).unwrap().unwrap();
         assert_eq!(newest.node, node.identity);
         if node.state == NodeState::Active && node.identity.role != Role::Client {
             due.insert((newest.renew_by, node.identity));
         }
     }
-    let listed = crate::due(store, UnixTime::from_secs(i64::MAX), 1000, |due| Ok(Some(due))).unwrap();
+    let listed = nodes::due(store, UnixTime::from_secs(i64::MAX), 1000, |due| Ok(Some(due))).unwrap();
     let listed: BTreeSet<_> = listed.into_iter().map(|due| (due.renew_by, due.node)).collect();
     assert_eq!(due, listed);
     for (_, value) in rows(store, Table::Tokens) {
-        let token = crate::format::decode_token(&value).unwrap();
+        let token = decode_token(&value).unwrap();
         assert!(token.used <= token.uses);
     }
     for (key, _) in rows(store, Table::Revoked) {
@@ -203,7 +273,7 @@ fn check_indexes(store: &MemStore) {
 /// Runs the steps in a new cluster and passes every command and its reply to `check`.
 fn run(
     steps: &[Step],
-    mut check: impl FnMut(&MemStore, &MemStore, &Command, &Result<Reply, crate::Refusal>),
+    mut check: impl FnMut(&MemStore, &MemStore, &Command, &Result<Reply, Refusal>),
 ) -> World {
     let keys: Vec<PrivateKey> = (0..KEYS).map(|_| key()).collect();
     let mut world = World::initialised();
@@ -216,65 +286,4 @@ fn run(
         check(&before, &world.store, &command, &reply);
     }
     world
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..Default::default() })]
-
-    #[test]
-    fn i8_a_refused_command_changes_nothing(steps in prop::collection::vec(step(), 1..60)) {
-        run(&steps, |before, after, command, reply| {
-            if reply.is_err() {
-                assert_eq!(rows_without_audit(before), rows_without_audit(after), "{command:?}");
-                let authenticated = !matches!(command, Command::Genesis(_) | Command::Admit { .. });
-                let grown = rows(after, Table::Audit).len() - rows(before, Table::Audit).len();
-                assert_eq!(grown, usize::from(authenticated), "{command:?}");
-            }
-            check_indexes(after);
-        });
-    }
-
-    #[test]
-    fn i2_equal_logs_give_equal_state(steps in prop::collection::vec(step(), 1..60)) {
-        let world = run(&steps, |_, _, _, _| ());
-        let mut replica = MemStore::default();
-        for (at, command) in &world.log {
-            // Decoded first, like on a replica.
-            let bytes = crate::format::encode_command(command);
-            let command = crate::format::decode_command(&bytes).unwrap();
-            apply(&mut replica, *at, &command).unwrap().ok();
-        }
-        prop_assert_eq!(state_hash(&replica).unwrap(), state_hash(&world.store).unwrap());
-        prop_assert_eq!(replica, world.store);
-    }
-
-    #[test]
-    fn i10_what_was_revoked_stays_revoked(steps in prop::collection::vec(step(), 1..60)) {
-        let mut revoked_before: BTreeMap<SpiffeId, BTreeSet<CertId>> = BTreeMap::new();
-        run(&steps, |before, after, command, reply| {
-            match (command, reply) {
-                (Command::Revoke { target: Target::Node(node), .. }, Ok(_)) => {
-                    revoked_before.insert(node.clone(), held(after, node).into_iter().collect());
-                }
-                (Command::Renew { request, .. }, Ok(_)) => {
-                    assert!(!revoked_before.get(&request.node).is_some_and(|certs| certs.contains(&request.from)));
-                }
-                (Command::Admit { request, .. }, Ok(Reply::Admitted(issued)))
-                    if node(before, &issued.node).unwrap().is_some() && !issued.existing =>
-                {
-                    let token = crate::token(before, &TokenId::from(request.secret_hash)).unwrap().unwrap();
-                    assert!(token.replace && token.id.as_ref() == Some(&issued.node.id));
-                }
-                _ => (),
-            }
-            for certs in revoked_before.values() {
-                for revoked in certs {
-                    let record = cert(after, revoked).unwrap().unwrap();
-                    // Certificates that had expired before their node was revoked are not revoked.
-                    let last_at = crate::cluster(after).unwrap().unwrap().last_at;
-                    assert!(!record.is_live(START) || record.not_after < last_at);
-                }
-            }
-        });
-    }
 }

@@ -3,13 +3,16 @@
 use certus_pki::{
     Explain, Grant, Lifetime, Reason, Role, San, Serial, Sha256, Signer, UnixTime, defaults, error_code,
 };
+use certus_subjects::decision::{IssueDecision, Refusal, RenewalDenied, Reply};
+use certus_subjects::issuers::{self, IssuerRecord};
+use certus_subjects::nodes::{DueNode, Target, cert, due, latest_cert, node, plan_join};
+use certus_subjects::store::{Store, Table};
+use certus_subjects::tokens::token;
+use certus_subjects::{cluster, roots};
 
-use crate::store::{Store, Table};
+use crate::command::Command;
+use crate::format::encode_issuer;
 use crate::tests::{World, id, key, operator, secret, worker};
-use crate::{
-    Command, DueNode, IssueDecision, Refusal, RenewalDenied, Reply, Target, cert, cluster, due, latest_cert,
-    node, plan_join, token,
-};
 
 #[test]
 fn a_node_joins_with_the_properties_of_its_token() {
@@ -177,15 +180,15 @@ fn a_replacing_token_starts_a_new_key_lineage_and_revokes_the_old_one() {
     let mut create = world.token(2);
     (create.id, create.replace) = (Some(id("web-1")), true);
     world.create(create).unwrap();
-    let before = crate::revision(&world.store).unwrap();
+    let before = cluster::revision(&world.store).unwrap();
     let kept = key();
     let issued = world.join(2, "web-1", &kept).unwrap();
-    assert_eq!(crate::revision(&world.store).unwrap(), before + 1);
+    assert_eq!(cluster::revision(&world.store).unwrap(), before + 1);
     for ended in [old.cert, newer.cert] {
         let record = cert(&world.store, &ended).unwrap().unwrap();
         assert_eq!(record.revoked, Some((world.now, Reason::Superseded)));
     }
-    let bundle = crate::bundle(&world.store).unwrap().unwrap();
+    let bundle = roots::bundle(&world.store).unwrap().unwrap();
     assert_eq!(bundle.revocations().len(), 2);
     let record = node(&world.store, &worker("web-1")).unwrap().unwrap();
     assert_eq!((record.newest, record.previous), (issued.cert, None));
@@ -253,11 +256,11 @@ fn an_inactive_or_short_lived_issuer_is_refused() {
     world.create(create).unwrap();
     let request = world.request(1, "web-1", &key());
     let command = world.admit(&request).unwrap();
-    let good = crate::issuers(&world.store).unwrap().pop().unwrap();
-    let mut with = |change: &dyn Fn(&mut crate::IssuerRecord)| {
+    let good = issuers::node_issuers(&world.store).unwrap().pop().unwrap();
+    let mut with = |change: &dyn Fn(&mut IssuerRecord)| {
         let mut issuer = good.clone();
         change(&mut issuer);
-        let row = crate::format::encode_issuer(&issuer);
+        let row = encode_issuer(&issuer);
         world.store.put(Table::Issuers, issuer.key_hash.as_bytes(), &row).unwrap();
         world.apply(&command)
     };
@@ -309,9 +312,9 @@ fn i5_serials_never_repeat() {
     let command = sign(&world, fresh);
     world.apply(&command).unwrap();
     // Revisions and times do not repeat either.
-    let before = cluster(&world.store).unwrap().unwrap();
+    let before = cluster::cluster_state(&world.store).unwrap().unwrap();
     world.revoke(Target::Cert(held.cert)).unwrap();
-    let after = cluster(&world.store).unwrap().unwrap();
+    let after = cluster::cluster_state(&world.store).unwrap().unwrap();
     assert!(after.epoch > before.epoch && after.last_at >= before.last_at);
 }
 

@@ -4,21 +4,28 @@
 use certus_pki::{
     CertId, Grant, IssuerRef, Lifetime, Reason, Revocation, Role, Serial, Signer, SpiffeId, error_code,
 };
+use certus_subjects::apps::{self, AccountChange};
+use certus_subjects::blocks::{self, BlockTarget};
+use certus_subjects::decision::{ChangeSet, Refusal, Reply, RuleRefusal, ServiceReply};
+use certus_subjects::journal::{self, JournalEntry, Withdrawal, note_withdrawals};
+use certus_subjects::limits::{JOURNAL_BYTES_MAX, JOURNAL_REVOCATION_SLOTS, JOURNAL_REVOCATIONS_PER_SLOT};
+use certus_subjects::nodes::{self, JoinRequest, Target};
+use certus_subjects::rules::{self, AdmissionRule, Condition};
+use certus_subjects::settings::{self, Policy, Settings};
+use certus_subjects::store::{MemStore, Store};
+use certus_subjects::tables::Write;
+use certus_subjects::tokens::{CreateServiceToken, CreateToken};
+use certus_subjects::{cluster, issuers, roots};
 
 use super::adopt::OldCa;
-use super::restored::{record, restore};
+use super::restored::{self, record};
 use super::rules::{is_blocked, join, rule, set, world};
-use crate::decide::journal::note_withdrawals;
-use crate::decide::{ChangeSet, Write};
-use crate::limits::{JOURNAL_BYTES_MAX, JOURNAL_REVOCATION_SLOTS, JOURNAL_REVOCATIONS_PER_SLOT};
-use crate::read::journal;
-use crate::store::{MemStore, Store};
-use crate::tests::{World, identity, key, manager, operator, settings, worker};
-use crate::{
-    AccountChange, AdmissionRule, BeginGeneration, BlockTarget, Command, CreateServiceToken, CreateToken,
-    JoinRequest, JournalEntry, LifeCycleCommand, Outcome, Policy, Refusal, Reply, RuleRefusal,
-    ServiceCommand, ServiceReply, Settings, Target, read,
-};
+use crate::command::Command;
+use crate::command::life_cycle::{BeginGeneration, LifeCycleCommand};
+use crate::command::service::ServiceCommand;
+use crate::tests::{self, World, identity, key, manager, operator, worker};
+use crate::views::effects;
+use crate::views::report::Outcome;
 
 pub(super) fn run(world: &mut World, command: impl Into<Command>) -> Reply {
     world.wait(Lifetime::from_secs(10));
@@ -53,7 +60,7 @@ pub(super) fn approve(world: &mut World) {
 pub(super) fn lose(world: &mut World, backup: &MemStore) -> Vec<JournalEntry> {
     let kept = journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry).collect();
     world.store = backup.clone();
-    restore(world);
+    restored::restore(world);
     kept
 }
 
@@ -62,7 +69,7 @@ pub(super) fn give_back(world: &mut World, kept: &[JournalEntry]) -> usize {
     let command = |entry: &JournalEntry| LifeCycleCommand::RecoverWithdrawal {
         entry: Box::new(entry.clone()),
         reporter: worker("web"),
-        salt: crate::tests::secret(1),
+        salt: tests::secret(1),
         by: manager("m1"),
     };
     kept.iter().filter(|entry| world.apply(&command(entry).into()).is_ok()).count()
@@ -72,9 +79,9 @@ pub(super) fn give_back(world: &mut World, kept: &[JournalEntry]) -> usize {
 fn nothing_admits_by_itself_until_an_admin_approves() {
     let mut world = world();
     let (running, expired) = (world.worker(1, "web-1"), world.worker(2, "web-2"));
-    world.wait(Lifetime::from_secs(settings().leaf_lifetime.secs() - 60));
+    world.wait(Lifetime::from_secs(tests::settings().leaf_lifetime.secs() - 60));
     let running = world.renew(&running.identity, running.cert, &key()).unwrap();
-    restore(&mut world);
+    restored::restore(&mut world);
     let waits =
         |refused: Option<Refusal>| matches!(refused, Some(Refusal::Rule(RuleRefusal::AwaitsApproval { .. })));
     assert!(
@@ -117,7 +124,7 @@ fn i10_a_change_after_the_restore_cancels_no_lost_withdrawal() {
     set(
         &mut world,
         AdmissionRule {
-            claims: vec![crate::Condition::new("groups", "few")],
+            claims: vec![Condition::new("groups", "few")],
             ..rule("pods", Role::Worker, Grant::None)
         },
     );
@@ -128,7 +135,7 @@ fn i10_a_change_after_the_restore_cancels_no_lost_withdrawal() {
     give_back(&mut world, &kept);
     assert!(is_blocked(join(&mut world, "vms", "vm")));
     assert_eq!(
-        read::admission_rule(&world.store, &"pods".parse().unwrap()).unwrap(),
+        rules::admission_rule(&world.store, &"pods".parse().unwrap()).unwrap(),
         None,
         "its former text admits more"
     );
@@ -140,7 +147,7 @@ fn i10_settings_an_adopted_ca_and_the_key_of_an_account_stay_withdrawn() {
     let adoption = OldCa::new(None).adoption(&world, Vec::new());
     run(&mut world, Command::AdoptCa(adoption));
     let (token, names, ttl) =
-        (crate::tests::secret(9).into(), vec!["a.test".parse().unwrap()], Lifetime::from_days(1));
+        (tests::secret(9).into(), vec!["a.test".parse().unwrap()], Lifetime::from_days(1));
     let create = CreateServiceToken { token, names, proven: true, ttl, uses: 1, by: operator() };
     run(&mut world, Command::Service(ServiceCommand::CreateToken(create)));
     let (public_key, by) = (key().public_key().clone(), manager("m1"));
@@ -157,7 +164,7 @@ fn i10_settings_an_adopted_ca_and_the_key_of_an_account_stay_withdrawn() {
     let backup = world.store.clone();
 
     let (day, hour) = (Lifetime::from_days(1), Lifetime::from_hours(1));
-    let shorter = Settings { leaf_lifetime: day, ..settings() };
+    let shorter = Settings { leaf_lifetime: day, ..tests::settings() };
     run(
         &mut world,
         LifeCycleCommand::SetSettings {
@@ -182,14 +189,14 @@ fn i10_settings_an_adopted_ca_and_the_key_of_an_account_stay_withdrawn() {
         }),
     );
     let limits = |world: &World| {
-        let (view, cluster) = (&world.store, read::cluster(&world.store).unwrap().unwrap());
+        let (view, cluster) = (&world.store, cluster::cluster_state(&world.store).unwrap().unwrap());
         let lifetimes = [Role::Worker, Role::Client].map(|role| cluster.lifetime_of(role));
         (
             lifetimes,
             cluster.longest_lifetime(),
-            read::policy(view),
-            read::node_subject(view),
-            read::adopted_ca(view),
+            settings::policy(view),
+            settings::node_subject(view),
+            roots::adopted_ca(view),
         )
     };
     let before = limits(&world);
@@ -198,7 +205,7 @@ fn i10_settings_an_adopted_ca_and_the_key_of_an_account_stay_withdrawn() {
     give_back(&mut world, &kept);
     approve(&mut world);
     assert_eq!(limits(&world), before);
-    assert!(crate::open_service_account(&world.store, &account).unwrap().is_err());
+    assert!(apps::open_service_account(&world.store, &account).unwrap().is_err());
 }
 
 #[test]
@@ -214,7 +221,7 @@ fn without_a_receipt_a_short_certificate_is_not_recorded_and_a_revocation_says_w
 
     let revoke =
         Command::Revoke { target: Target::Node(web.identity), reason: Reason::KeyCompromise, by: operator() };
-    let effects = crate::preview(&world.store, world.now, &[revoke]).unwrap().unwrap();
+    let effects = effects::preview(&world.store, world.now, &[revoke]).unwrap().unwrap();
     assert!(
         effects.effects.iter().any(|effect| effect.outcome == Outcome::Unrecorded && effect.names == ["web"]),
         "{effects:?}"
@@ -222,9 +229,9 @@ fn without_a_receipt_a_short_certificate_is_not_recorded_and_a_revocation_says_w
     for command in [
         block(BlockTarget::Id(worker("vm"))),
         block(BlockTarget::address("ann@example.org")),
-        LifeCycleCommand::RemoveRule { name: crate::tests::id("vms"), revoke: true, by: operator() },
+        LifeCycleCommand::RemoveRule { name: tests::id("vms"), revoke: true, by: operator() },
     ] {
-        let effects = crate::preview(&world.store, world.now, &[command.into()]).unwrap().unwrap();
+        let effects = effects::preview(&world.store, world.now, &[command.into()]).unwrap().unwrap();
         assert!(effects.effects.iter().any(|effect| effect.outcome == Outcome::Unrecorded), "{effects:?}");
     }
 }
@@ -232,7 +239,7 @@ fn without_a_receipt_a_short_certificate_is_not_recorded_and_a_revocation_says_w
 #[test]
 fn i6_a_full_journal_drops_its_oldest_entries_and_says_so() {
     let mut world = world();
-    let start = read::epoch(&world.store).unwrap();
+    let start = cluster::epoch(&world.store).unwrap();
     for number in 0..1_200 {
         run(&mut world, block(BlockTarget::Id(worker(&format!("vm-{number}")))));
     }
@@ -242,7 +249,10 @@ fn i6_a_full_journal_drops_its_oldest_entries_and_says_so() {
         (JOURNAL_BYTES_MAX - 1_000..=JOURNAL_BYTES_MAX).contains(&head.bytes) && head.complete_from > start
     );
     assert_eq!(rows[0].entry.epoch.revision, head.complete_from.revision + 1);
-    assert_eq!(rows.len() as u64, read::epoch(&world.store).unwrap().revision - head.complete_from.revision);
+    assert_eq!(
+        rows.len() as u64,
+        cluster::epoch(&world.store).unwrap().revision - head.complete_from.revision
+    );
 }
 
 #[test]
@@ -252,7 +262,7 @@ fn i10_an_uncommitted_entry_hides_no_withdrawal_with_its_revision() {
         let mut world = world();
         let workers = [world.worker(1, "a"), world.worker(2, "b"), world.worker(3, "c")];
         let (common, since) = (world.store.clone(), world.now);
-        let after = read::revision(&common).unwrap();
+        let after = cluster::revision(&common).unwrap();
         remove(&mut world, &workers[0].identity);
         let kept: Vec<_> =
             journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry).collect();
@@ -260,12 +270,12 @@ fn i10_an_uncommitted_entry_hides_no_withdrawal_with_its_revision() {
 
         (world.store, world.now) = (common, since);
         uncommitted.iter().for_each(|one| remove(&mut world, &workers[*one].identity));
-        restore(&mut world);
+        restored::restore(&mut world);
         run(&mut world, LifeCycleCommand::MarkUnconfirmed { after, since, by: manager("m1") });
         assert_eq!([give_back(&mut world, &kept), give_back(&mut world, &kept)], [replaced, 0]);
         for one in uncommitted.iter().chain(&[0]) {
             assert!(
-                read::revocation(&world.store, &workers[*one].cert).unwrap().is_some(),
+                nodes::revocation(&world.store, &workers[*one].cert).unwrap().is_some(),
                 "{uncommitted:?}"
             );
         }
@@ -276,7 +286,7 @@ fn i10_an_uncommitted_entry_hides_no_withdrawal_with_its_revision() {
 #[test]
 fn i10_a_recovery_before_the_approval_keeps_the_hold_and_the_time_of_the_backup() {
     let mut world = world();
-    restore(&mut world);
+    restored::restore(&mut world);
     run(&mut world, LifeCycleCommand::HoldOperators { except: Some(operator()), by: manager("m1") });
     let first = journal::last_restore(&world.store).unwrap().unwrap();
     run(&mut world, BeginGeneration { backup_made_at: None, generation: None, by: manager("m1") });
@@ -294,20 +304,17 @@ fn i10_a_recovery_before_the_approval_keeps_the_hold_and_the_time_of_the_backup(
 #[test]
 fn i10_a_distrusted_issuer_replaces_the_secrets_also_if_its_manager_has_joined_again() {
     let mut world = world();
-    let mut epoch = read::epoch(&world.store).unwrap();
+    let mut epoch = cluster::epoch(&world.store).unwrap();
     epoch.revision += 1;
     let issuer =
         IssuerRef { key_hash: key().public_key().hash(), not_after: world.now.plus(Lifetime::from_days(9)) };
-    let entry = JournalEntry {
-        epoch,
-        at: world.now,
-        withdrawal: crate::Withdrawal::Issuer { issuer, had_root_key: true },
-    };
-    restore(&mut world);
+    let entry =
+        JournalEntry { epoch, at: world.now, withdrawal: Withdrawal::Issuer { issuer, had_root_key: true } };
+    restored::restore(&mut world);
     give_back(&mut world, &[entry.clone(), entry]);
-    assert_eq!(read::unrecorded_distrusted(&world.store, world.now).unwrap(), [issuer]);
+    assert_eq!(issuers::unrecorded_distrusted(&world.store, world.now).unwrap(), [issuer]);
     let (cluster, restore) = (
-        read::cluster(&world.store).unwrap().unwrap(),
+        cluster::cluster_state(&world.store).unwrap().unwrap(),
         journal::last_restore(&world.store).unwrap().unwrap(),
     );
     let accepted = |secs| -> Vec<usize> {
@@ -324,7 +331,7 @@ fn i10_a_distrusted_issuer_replaces_the_secrets_also_if_its_manager_has_joined_a
 fn i10_an_issuer_that_an_admin_distrusts_after_a_restore_outlasts_the_next_one() {
     let mut world = world();
     let backup = world.store.clone();
-    restore(&mut world);
+    restored::restore(&mut world);
     let issuer =
         IssuerRef { key_hash: key().public_key().hash(), not_after: world.now.plus(Lifetime::from_days(9)) };
     run(
@@ -333,7 +340,7 @@ fn i10_an_issuer_that_an_admin_distrusts_after_a_restore_outlasts_the_next_one()
     );
     let kept = lose(&mut world, &backup);
     give_back(&mut world, &kept);
-    assert_eq!(read::unrecorded_distrusted(&world.store, world.now).unwrap(), [issuer]);
+    assert_eq!(issuers::unrecorded_distrusted(&world.store, world.now).unwrap(), [issuer]);
 }
 
 /// Lets `by` admit the admin `id`, also in place of a present one.
@@ -363,7 +370,8 @@ fn i6_the_journal_has_the_newest_revocations_and_they_displace_nothing() {
     let mut next = 0;
     for count in [1, 2, 40, room + 5, 3, 13] {
         let mut change_set =
-            ChangeSet::new(&world.store, world.now, read::cluster(&world.store).unwrap().unwrap()).unwrap();
+            ChangeSet::new(&world.store, world.now, cluster::cluster_state(&world.store).unwrap().unwrap())
+                .unwrap();
         change_set.by = Some(operator());
         for number in next..next + count {
             let (at, reason) = (world.now, Reason::KeyCompromise);
@@ -387,16 +395,16 @@ fn i6_the_journal_has_the_newest_revocations_and_they_displace_nothing() {
     let kept = lose(&mut world, &backup);
     give_back(&mut world, &kept);
     let revoked =
-        (0..next).filter(|number| read::revocation(&world.store, &cert(*number)).unwrap().is_some());
+        (0..next).filter(|number| nodes::revocation(&world.store, &cert(*number)).unwrap().is_some());
     assert!(
         revoked.eq(next - room..next)
-            && read::block(&world.store, &BlockTarget::Id(worker("vm"))).unwrap().is_some()
+            && blocks::block(&world.store, &BlockTarget::Id(worker("vm"))).unwrap().is_some()
     );
 }
 
 #[test]
 fn a_rule_outlasts_a_restore_only_if_it_has_lost_nothing() {
-    let claim = |name: &str| crate::Condition::new(name, "x");
+    let claim = |name: &str| Condition::new(name, "x");
     let (hour, day) = (Lifetime::from_hours(1), Lifetime::from_days(1));
     let base = AdmissionRule {
         claims: vec![claim("a"), claim("b")],
@@ -426,7 +434,7 @@ fn a_rule_outlasts_a_restore_only_if_it_has_lost_nothing() {
         set(&mut world, changed.clone());
         let kept = lose(&mut world, &backup);
         give_back(&mut world, &kept);
-        let restored = read::admission_rule(&world.store, &base.name).unwrap().map(|record| record.rule);
+        let restored = rules::admission_rule(&world.store, &base.name).unwrap().map(|record| record.rule);
         assert_eq!(restored, stays.then(|| base.clone()), "{changed:?}");
     }
 }

@@ -3,14 +3,20 @@
 use certus_pki::{
     Feature, Issuer, IssuerRef, Lifetime, Reason, Serial, Sha256, Signer, Subject, Validity, defaults,
 };
+use certus_subjects::apps::AccountId;
+use certus_subjects::checklist::{self, Task};
+use certus_subjects::decision::{Refusal, Reply, ServiceReply};
+use certus_subjects::store::MemStore;
+use certus_subjects::suspensions::{self, Credential, Permit};
+use certus_subjects::tokens::{self, CreateServiceToken};
+use certus_subjects::{cluster, issuers, nodes, roots};
 
 use super::journal::{approve, give_back, lose, run};
 use super::rules::world;
-use crate::read::{Credential, Permit};
-use crate::record::{AccountId, Task};
-use crate::store::MemStore;
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::command::service::ServiceCommand;
 use crate::tests::{World, key, manager, operator, secret};
-use crate::{Command, CreateServiceToken, LifeCycleCommand, Reply, ServiceCommand, ServiceReply, read};
 
 /// Returns a backup with an offline root, and the issuers for nodes and for services of m2, which joins after it.
 fn joined_after_backup(world: &mut World) -> (MemStore, [Issuer; 2]) {
@@ -36,7 +42,7 @@ fn joined_after_backup(world: &mut World) -> (MemStore, [Issuer; 2]) {
 }
 
 fn listed(world: &World) -> Vec<Serial> {
-    let root = read::listing_cas(&world.store, world.now).unwrap().remove(0);
+    let root = issuers::listing_cas(&world.store, world.now).unwrap().remove(0);
     assert!(root.revoked.iter().all(|one| one.reason == Reason::KeyCompromise));
     sorted(root.revoked.iter().map(|one| one.serial))
 }
@@ -72,7 +78,7 @@ fn account(world: &mut World, number: u8) -> AccountId {
 }
 
 pub(super) fn is_open(world: &World, task: &Task) -> bool {
-    read::open_tasks(&world.store).unwrap().iter().any(|open| open.task == *task)
+    checklist::open_tasks(&world.store).unwrap().iter().any(|open| open.task == *task)
 }
 
 #[test]
@@ -119,9 +125,9 @@ fn i10_the_thief_of_a_lost_manager_derives_no_secret_and_keeps_no_account() {
         let kept = lose(&mut world, &backup);
         approve(&mut world);
         let later = account(&mut world, 9);
-        let salts = |world: &World| read::cluster(&world.store).unwrap().unwrap().salts().len();
+        let salts = |world: &World| cluster::cluster_state(&world.store).unwrap().unwrap().salts().len();
         let works = |world: &World, id| {
-            read::permits(&world.store, Credential::Account(id), world.now).unwrap() == Permit::Open
+            suspensions::permits(&world.store, Credential::Account(id), world.now).unwrap() == Permit::Open
         };
         assert!(salts(&world) == 0 && works(&world, later));
 
@@ -131,12 +137,13 @@ fn i10_the_thief_of_a_lost_manager_derives_no_secret_and_keeps_no_account() {
             // A repeated report is no new theft.
             distrust(&mut world, &issuers[0]);
             assert_eq!(salts(&world), 1);
-            assert!(read::bundle(&world.store).unwrap().unwrap().has_distrusted(&issuers[1].key_hash()));
+            assert!(roots::bundle(&world.store).unwrap().unwrap().has_distrusted(&issuers[1].key_hash()));
         }
         assert!(salts(&world) > 0 && !works(&world, later));
         assert_eq!(works(&world, earlier), !was_reported);
         assert!(
-            read::open_tokens(&world.store, world.now).unwrap().is_empty() && is_open(&world, &Task::Tokens)
+            tokens::open_tokens(&world.store, world.now).unwrap().is_empty()
+                && is_open(&world, &Task::Tokens)
         );
         run(
             &mut world,
@@ -149,7 +156,7 @@ fn i10_the_thief_of_a_lost_manager_derives_no_secret_and_keeps_no_account() {
 #[test]
 fn i10_the_report_of_a_manager_on_no_record_ends_its_issuers_and_outlasts_another_restore() {
     let report = |world: &mut World, id| {
-        let cert = read::node(&world.store, &operator()).unwrap().unwrap().newest;
+        let cert = nodes::node(&world.store, &operator()).unwrap().unwrap().newest;
         let (node, salt) = (manager(id), Sha256::of(b"new"));
         world.apply(&LifeCycleCommand::ReportCompromise { node, salt, cert, by: operator() }.into())
     };
@@ -157,13 +164,13 @@ fn i10_the_report_of_a_manager_on_no_record_ends_its_issuers_and_outlasts_anothe
         let mut world = world();
         let (backup, issuers) = joined_after_backup(&mut world);
         let is_contained = |world: &World| {
-            let bundle = read::bundle(&world.store).unwrap().unwrap();
+            let bundle = roots::bundle(&world.store).unwrap().unwrap();
             bundle.has_distrusted(&issuers[0].key_hash())
                 && listed(world) == serials(&issuers)
-                && !read::cluster(&world.store).unwrap().unwrap().salts().is_empty()
+                && !cluster::cluster_state(&world.store).unwrap().unwrap().salts().is_empty()
                 && is_open(world, &Task::ReplaceRoot)
         };
-        assert!(matches!(report(&mut world, "m9"), Err(crate::Refusal::UnknownNode { .. })));
+        assert!(matches!(report(&mut world, "m9"), Err(Refusal::UnknownNode { .. })));
         let first = lose(&mut world, &backup);
         give_back(&mut world, if is_worker_late { &[] } else { &first });
         approve(&mut world);

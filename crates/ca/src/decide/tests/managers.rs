@@ -1,16 +1,17 @@
 //! Managers: registration, address, removal.
 
 use certus_pki::{Change, Lifetime, Reason, Sha256, SpiffeId, Validity};
+use certus_subjects::cluster::{self, Deltas, deltas_since};
+use certus_subjects::decision::{IssueDecision, Refusal, Reply};
+use certus_subjects::managers::{self, ManagerRecord, RegisterManager};
+use certus_subjects::nodes::{self, Target};
+use certus_subjects::roots;
 
-use crate::command::{Command, Reply, Target};
-use crate::read;
-use crate::record::ManagerRecord;
-use crate::refusal::Refusal;
+use crate::command::Command;
 use crate::tests::{World, key, manager, operator, worker};
-use crate::{Deltas, deltas_since};
 
 fn present(world: &World) -> Vec<ManagerRecord> {
-    let all = read::managers(&world.store).unwrap();
+    let all = managers::all_managers(&world.store).unwrap();
     all.into_iter().filter(|manager| manager.removed_at.is_none()).collect()
 }
 
@@ -63,9 +64,9 @@ fn an_address_alone_does_not_make_a_node_a_manager() {
 fn a_registered_manager_has_a_number_and_an_accepted_issuer() {
     let mut world = World::initialised();
     let (node, issuer, _) = world.second_manager(1);
-    let second = read::manager(&world.store, &node).unwrap().unwrap();
+    let second = managers::manager(&world.store, &node).unwrap().unwrap();
     assert_eq!((second.member, second.issuers), (2, vec![issuer_hash(&issuer)]));
-    let bundle = read::bundle(&world.store).unwrap().unwrap();
+    let bundle = roots::bundle(&world.store).unwrap().unwrap();
     assert!(bundle.has_issuer(&issuer_hash(&issuer)));
 
     // Registered again with an empty log: the old number is not reused.
@@ -82,7 +83,7 @@ fn registration_needs_a_manager_and_a_valid_issuer() {
     world.second_manager(1);
     world.worker(2, "m3");
     let (issuer, _) = world.fresh_issuer("m3");
-    let registration = crate::RegisterManager { node: worker("m3"), ..world.registration("m2", &issuer) };
+    let registration = RegisterManager { node: worker("m3"), ..world.registration("m2", &issuer) };
     let refused = world.register(registration).unwrap_err();
     assert!(matches!(refused, Refusal::NotAManager { .. }), "{refused:?}");
 
@@ -96,8 +97,8 @@ fn registration_needs_a_manager_and_a_valid_issuer() {
 fn i10_a_removed_manager_can_neither_renew_nor_sign_nor_return() {
     let mut world = World::initialised();
     let (node, issuer, issuer_key) = world.second_manager(1);
-    let before = read::epoch(&world.store).unwrap();
-    let newest = read::node(&world.store, &node).unwrap().unwrap().newest;
+    let before = cluster::epoch(&world.store).unwrap();
+    let newest = nodes::node(&world.store, &node).unwrap().unwrap().newest;
     let reply = remove(&mut world, true).unwrap();
     let Reply::ManagerRemoved { member: Some(2), certs, .. } = reply else { panic!("{reply:?}") };
     assert_eq!(certs, [newest]);
@@ -111,15 +112,14 @@ fn i10_a_removed_manager_can_neither_renew_nor_sign_nor_return() {
     let create = world.token(9);
     world.create(create).unwrap();
     let request = world.request(9, "web-9", &key());
-    let Ok(crate::IssueDecision::New(plan)) = crate::plan_join(&world.store, world.now, &request).unwrap()
-    else {
+    let Ok(IssueDecision::New(plan)) = nodes::plan_join(&world.store, world.now, &request).unwrap() else {
         panic!()
     };
     let serial = world.serial();
     let der = issuer.sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial, &issuer_key).unwrap();
     let refused = world.apply(&Command::Admit { request, planned_at: world.now, der }).unwrap_err();
     assert!(matches!(refused, Refusal::IssuerNotActive { .. }), "{refused:?}");
-    let bundle = read::bundle(&world.store).unwrap().unwrap();
+    let bundle = roots::bundle(&world.store).unwrap().unwrap();
     assert!(bundle.has_distrusted(&issuer_hash(&issuer)) && !bundle.has_issuer(&issuer_hash(&issuer)));
     assert!(remove(&mut world, true).is_err());
 }
@@ -131,11 +131,14 @@ fn the_issuer_of_a_removed_manager_is_accepted_until_it_is_distrusted() {
     world.issuer = issuer.clone();
     world.issuer_key = issuer_key;
     let web = world.worker(2, "web-1");
-    assert_eq!(read::node(&world.store, &web.identity).unwrap().unwrap().newest.issuer, issuer_hash(&issuer));
+    assert_eq!(
+        nodes::node(&world.store, &web.identity).unwrap().unwrap().newest.issuer,
+        issuer_hash(&issuer)
+    );
     let early = world.apply(&Command::DistrustIssuers { member: 2, by: manager("m1") }).unwrap_err();
     assert!(matches!(early, Refusal::OutOfBounds { .. }), "{early:?}");
     remove(&mut world, false).unwrap();
-    let bundle = read::bundle(&world.store).unwrap().unwrap();
+    let bundle = roots::bundle(&world.store).unwrap().unwrap();
     assert!(bundle.has_issuer(&issuer_hash(&issuer)));
     let distrust = Command::DistrustIssuers { member: 2, by: manager("m1") };
     let distrusted = world.apply(&distrust).unwrap();
@@ -143,10 +146,10 @@ fn the_issuer_of_a_removed_manager_is_accepted_until_it_is_distrusted() {
         matches!(&distrusted, Reply::IssuersDistrusted { issuers, .. } if *issuers == [issuer_hash(&issuer)])
     );
     // Repeating the command changes nothing.
-    let revision = read::revision(&world.store).unwrap();
+    let revision = cluster::revision(&world.store).unwrap();
     let second_reply = world.apply(&distrust).unwrap();
     assert_eq!(second_reply, Reply::IssuersDistrusted { issuers: Vec::new(), revision });
-    assert_eq!(read::revision(&world.store).unwrap(), revision);
+    assert_eq!(cluster::revision(&world.store).unwrap(), revision);
 }
 
 #[test]

@@ -1,17 +1,20 @@
 //! What a late entry undoes of an operator's changes since the restore, and what it leaves.
 
 use certus_pki::{Grant, Lifetime, Reason, Revocation, Role};
+use certus_subjects::apps::ServiceProfile;
+use certus_subjects::blocks::{self, BlockTarget};
+use certus_subjects::journal::{self, Allowance, JournalEntry, Withdrawal};
+use certus_subjects::nodes::{self, JoinRequest, NodeState, Target};
+use certus_subjects::rules::{AdmissionRule, Condition};
+use certus_subjects::tokens::{self, CreateServiceToken, CreateToken, Terms};
 
 use super::journal::{admit_admin, approve, block, give_back, lose, remove, run};
-use super::restored::restore;
-use super::rules::{join, rule, set, world};
-use crate::read::journal;
-use crate::tests::{World, identity, key, operator, worker};
-use crate::{
-    AdmissionRule, Allowance, BlockTarget, Command, CreateServiceToken, CreateToken, JoinRequest,
-    JournalEntry, LifeCycleCommand, NodeState, ServiceCommand, ServiceProfile, Target, Terms, Withdrawal,
-    read,
-};
+use super::restored;
+use super::rules::{is_live, join, rule, set, world};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::command::service::ServiceCommand;
+use crate::tests::{self, World, identity, key, operator, worker};
 
 #[test]
 fn i10_a_removed_admin_loses_what_she_has_made_since_the_restore() {
@@ -30,7 +33,7 @@ fn i10_a_removed_admin_loses_what_she_has_made_since_the_restore() {
     run(&mut world, add("backdoor"));
     let eve = join(&mut world, "backdoor", "eve").unwrap().node;
     give_back(&mut world, &kept);
-    assert_eq!([ann, eve].map(|node| read::grant_of(&world.store, &node).unwrap()), [Grant::None; 2]);
+    assert_eq!([ann, eve].map(|node| nodes::grant_of(&world.store, &node).unwrap()), [Grant::None; 2]);
     assert!(join(&mut world, "backdoor", "eve").is_err());
     join(&mut world, "earlier", "bob").unwrap();
 }
@@ -40,14 +43,14 @@ fn i10_a_confirmed_revocation_withdraws_what_the_operator_has_made_since_the_res
     let mut world = world();
     world.admin(1, "ann");
     let ann = identity(Role::Client, "ann");
-    let cert = read::latest_cert(&world.store, &ann).unwrap().unwrap();
+    let cert = nodes::latest_cert(&world.store, &ann).unwrap().unwrap();
     let revocation = Revocation {
         cert: cert.cert,
         at: world.now,
         reason: Reason::PrivilegeWithdrawn,
         not_after: cert.not_after,
     };
-    restore(&mut world);
+    restored::restore(&mut world);
     world
         .create(CreateToken { role: Role::Client, grant: Grant::Admin, by: ann.clone(), ..world.token(2) })
         .unwrap();
@@ -62,7 +65,7 @@ fn i10_a_confirmed_revocation_withdraws_what_the_operator_has_made_since_the_res
             by: operator(),
         },
     );
-    let successor = read::node(&world.store, &identity(Role::Client, "ann2")).unwrap().unwrap();
+    let successor = nodes::node(&world.store, &identity(Role::Client, "ann2")).unwrap().unwrap();
     assert_ne!(successor.state, NodeState::Active);
     assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, [ann]);
 }
@@ -99,7 +102,7 @@ fn i10_no_change_of_her_own_record_hides_what_an_operator_has_delegated() {
                 _ => {}
             }
             give_back(&mut world, &kept);
-            let [ann, ann2] = ["ann", "ann2"].map(|id| read::grant_of(&world.store, &client(id)).unwrap());
+            let [ann, ann2] = ["ann", "ann2"].map(|id| nodes::grant_of(&world.store, &client(id)).unwrap());
             assert!(ann < Grant::Admin && ann2 == Grant::None, "{cover}: {ann}, {ann2}, {withdrawal:?}");
             assert_eq!(
                 journal::last_restore(&world.store).unwrap().unwrap().misused_by,
@@ -127,13 +130,13 @@ fn an_operator_who_has_kept_to_her_lowered_grant_or_was_admitted_anew_is_not_bla
     admit_admin(&mut world, 6, "bob", "cat");
     give_back(&mut world, &kept);
     assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, []);
-    assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "cat")), Ok(Grant::Admin));
+    assert_eq!(nodes::grant_of(&world.store, &identity(Role::Client, "cat")), Ok(Grant::Admin));
 }
 
 #[test]
 fn i10_a_person_by_a_rule_that_was_changed_loses_what_she_has_delegated() {
     let narrower = AdmissionRule {
-        claims: vec![crate::Condition::new("groups", "few")],
+        claims: vec![Condition::new("groups", "few")],
         ..rule("staff", Role::Client, Grant::Admin)
     };
     for changed in [narrower, rule("staff", Role::Client, Grant::Read)] {
@@ -150,7 +153,7 @@ fn i10_a_person_by_a_rule_that_was_changed_loses_what_she_has_delegated() {
         run(&mut world, Command::SetGrant { node: cat.clone(), grant: Grant::Read, by: eve.clone() });
         give_back(&mut world, &kept);
         let grants = [&eve, &identity(Role::Client, "eve2"), &cat]
-            .map(|node| read::grant_of(&world.store, node).unwrap());
+            .map(|node| nodes::grant_of(&world.store, node).unwrap());
         assert_eq!(grants, [Grant::None, Grant::None, Grant::Read]);
         assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, [eve]);
     }
@@ -160,7 +163,7 @@ fn i10_a_person_by_a_rule_that_was_changed_loses_what_she_has_delegated() {
 fn a_recorded_key_outlasts_the_entry_for_the_keys_that_it_has_replaced() {
     let (mut world, ann) = (world(), identity(Role::Client, "ann"));
     world.admin(1, "ann");
-    let newest = |world: &World| read::latest_cert(&world.store, &ann).unwrap().unwrap();
+    let newest = |world: &World| nodes::latest_cert(&world.store, &ann).unwrap().unwrap();
     let (backup, former) = (world.store.clone(), newest(&world));
     world.wait(Lifetime::from_secs(10));
     admit_admin(&mut world, 2, operator().id.as_str(), "ann");
@@ -173,15 +176,12 @@ fn a_recorded_key_outlasts_the_entry_for_the_keys_that_it_has_replaced() {
     );
     let before = world.store.clone();
     give_back(&mut world, &kept);
-    assert_eq!(
-        [former.cert, replacement.cert].map(|cert| super::rules::is_live(&world, cert)),
-        [false, true]
-    );
+    assert_eq!([former.cert, replacement.cert].map(|cert| is_live(&world, cert)), [false, true]);
     assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, []);
 
     // The former key only reads, so this is a change by the recorded one.
     world.store = before;
-    let record = read::node(&world.store, &ann).unwrap().unwrap();
+    let record = nodes::node(&world.store, &ann).unwrap().unwrap();
     assert_eq!(
         [former.cert, replacement.cert]
             .map(|cert| journal::is_before_recorded(&world.store, &record, &cert).unwrap()),
@@ -190,8 +190,8 @@ fn a_recorded_key_outlasts_the_entry_for_the_keys_that_it_has_replaced() {
     admit_admin(&mut world, 3, "ann", "bob");
     world.wait(Lifetime::from_secs(10));
     give_back(&mut world, &kept);
-    assert!(super::rules::is_live(&world, replacement.cert));
-    assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "bob")), Ok(Grant::Admin));
+    assert!(is_live(&world, replacement.cert));
+    assert_eq!(nodes::grant_of(&world.store, &identity(Role::Client, "bob")), Ok(Grant::Admin));
 }
 
 #[test]
@@ -208,15 +208,15 @@ fn i10_a_second_restore_keeps_what_followed_from_misuse() {
     give_back(&mut world, &kept);
     let blocks = |world: &World| {
         [worker("vm"), identity(Role::Client, "ann2")]
-            .map(|id| read::block(&world.store, &BlockTarget::Id(id)).unwrap().is_some())
+            .map(|id| blocks::block(&world.store, &BlockTarget::Id(id)).unwrap().is_some())
     };
     assert_eq!(blocks(&world), [true; 2]);
-    let cert = read::latest_cert(&world.store, &identity(Role::Client, "ann2")).unwrap().unwrap().cert;
+    let cert = nodes::latest_cert(&world.store, &identity(Role::Client, "ann2")).unwrap().unwrap().cert;
 
     let kept = lose(&mut world, &backup);
     give_back(&mut world, &kept);
     assert_eq!(blocks(&world), [true; 2]);
-    assert!(read::revocation(&world.store, &cert).unwrap().is_some());
+    assert!(nodes::revocation(&world.store, &cert).unwrap().is_some());
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn i10_a_name_that_a_removed_operator_has_given_ends_with_its_certificates() {
     let [web, idle] = ["web", "idle"].map(|id| {
         let join = world.admit(&world.request(2, id, &key())).unwrap();
         world.apply(&join).unwrap();
-        read::latest_cert(&world.store, &worker(id)).unwrap().unwrap()
+        nodes::latest_cert(&world.store, &worker(id)).unwrap().unwrap()
     });
     let backup = world.store.clone();
     remove(&mut world, &ann);
@@ -242,8 +242,8 @@ fn i10_a_name_that_a_removed_operator_has_given_ends_with_its_certificates() {
     );
     let renewed = world.renew(&web.node, web.cert, &key()).unwrap();
     give_back(&mut world, &kept);
-    assert_eq!(read::token(&world.store, &token).unwrap().unwrap().sans, names[..1]);
-    assert_eq!([renewed.cert, idle.cert].map(|cert| super::rules::is_live(&world, cert)), [false, true]);
+    assert_eq!(tokens::token(&world.store, &token).unwrap().unwrap().sans, names[..1]);
+    assert_eq!([renewed.cert, idle.cert].map(|cert| is_live(&world, cert)), [false, true]);
 }
 
 #[test]
@@ -252,7 +252,7 @@ fn i10_a_token_for_services_loses_a_removed_operators_name_and_a_withdrawn_profi
     world.admin(1, "ann");
     let names: Vec<_> = ["web.test", "pay.test"].map(|name| name.parse().unwrap()).into();
     let [named, profiled] = [8, 9].map(|secret| {
-        let (token, ttl) = (crate::tests::secret(secret).into(), Lifetime::from_days(1));
+        let (token, ttl) = (tests::secret(secret).into(), Lifetime::from_days(1));
         let create = CreateServiceToken {
             token,
             names: names[..1].to_vec(),
@@ -286,7 +286,7 @@ fn i10_a_token_for_services_loses_a_removed_operators_name_and_a_withdrawn_profi
         ..kept[0].clone()
     });
     give_back(&mut world, &kept);
-    let left = |token| read::service_token(&world.store, &token).unwrap().unwrap().names;
+    let left = |token| tokens::service_token(&world.store, &token).unwrap().unwrap().names;
     assert_eq!([left(named), left(profiled)], [names[..1].to_vec(), Vec::new()]);
-    assert_eq!(read::terms(&world.store, &profiled).unwrap(), Some(terms));
+    assert_eq!(tokens::terms(&world.store, &profiled).unwrap(), Some(terms));
 }

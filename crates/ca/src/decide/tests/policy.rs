@@ -1,12 +1,14 @@
 //! The cluster's policy: the way back for workers that slept, its public address, and the grants of operators.
 
 use certus_pki::{Explain, Feature, Grant, Lifetime, PublicUrl, Reason, Role, SpiffeId, error_code};
+use certus_subjects::audit::{self, Event};
+use certus_subjects::decision::Refusal;
+use certus_subjects::nodes::{self, JoinRequest, NodeFilter, Target, node};
+use certus_subjects::settings::{Policy, policy};
+use certus_subjects::tokens::{CreateToken, plan_token};
 
+use crate::command::Command;
 use crate::tests::{World, id, identity, key, manager, operator, worker};
-use crate::{
-    Command, CreateToken, Event, JoinRequest, NodeFilter, Policy, Refusal, Target, audit, node, nodes,
-    plan_token, policy,
-};
 
 fn set(recover_within: Lifetime, forget_after: Option<Lifetime>) -> Command {
     Command::SetPolicy { policy: Policy { recover_within, forget_after }, by: operator() }
@@ -34,7 +36,7 @@ fn a_worker_renews_for_some_time_after_its_certificate_expired() {
 
     let mut world = World::initialised();
     renewed_after(&mut world, 1, "web-1", day).unwrap();
-    let last = audit(&world.store, None, 100).unwrap().items.pop().unwrap();
+    let last = audit::list_audit(&world.store, None, 100).unwrap().items.pop().unwrap();
     assert!(matches!(last.event, Event::RenewedAfterExpiry { .. }), "{:?}", last.event);
     assert!(renewed_after(&mut world, 2, "web-2", Lifetime::from_days(31)).is_err());
 
@@ -160,7 +162,7 @@ fn nodes_that_the_policy_removed_can_be_left_out_of_lists() {
     world.apply(&revoke("by-operator", operator())).unwrap();
     let listed = |world: &World, without_forgotten| {
         let filter = NodeFilter { role: Some(Role::Worker), without_forgotten, ..NodeFilter::default() };
-        let page = nodes(&world.store, &filter, None, 10).unwrap();
+        let page = nodes::list_nodes(&world.store, &filter, None, 10).unwrap();
         page.items.into_iter().map(|node| node.identity.id.to_string()).collect::<Vec<_>>()
     };
     assert_eq!(listed(&world, false), ["by-operator", "by-policy", "early"]);

@@ -1,11 +1,12 @@
 //! Renewals: with a new key and with the newest or the previous certificate, never with an older one.
 
 use certus_pki::{Lifetime, Role, San, defaults};
+use certus_subjects::decision::{Issued, Refusal, RenewalDenied, Reply};
+use certus_subjects::nodes::{self, RenewRequest, Target, cert, due, node};
 
 use crate::tests::{World, identity, key, worker};
-use crate::{Refusal, RenewRequest, RenewalDenied, Reply, Target, cert, due, node};
 
-fn why(result: Result<crate::Issued, Refusal>) -> RenewalDenied {
+fn why(result: Result<Issued, Refusal>) -> RenewalDenied {
     match result {
         Err(Refusal::RenewalRefused { why, .. }) => why,
         other => panic!("{other:?}"),
@@ -115,7 +116,7 @@ fn a_manager_can_renew_long_after_its_certificate_expired_and_a_worker_cannot() 
     let mut world = World::initialised();
     let node = world.worker(1, "web-1");
     let manager = identity(Role::Manager, "m1");
-    let from = crate::latest_cert(&world.store, &manager).unwrap().unwrap().cert;
+    let from = nodes::latest_cert(&world.store, &manager).unwrap().unwrap().cert;
     world.wait(Lifetime::from_days(121));
     let late = world.renew(&node.identity, node.cert, &key());
     assert!(matches!(late, Err(Refusal::RenewalRefused { why: RenewalDenied::CertExpired { .. }, .. })));

@@ -1,18 +1,21 @@
 //! What workers report beside their journals: how long it is kept and listed, and its bound.
 
 use certus_pki::{CertId, Lifetime, Reason, Revocation, Serial};
+use certus_subjects::blocks::BlockTarget;
+use certus_subjects::issuers::{self, listing_cas};
+use certus_subjects::limits::{REPORTED_AT_ONCE, REPORTED_MAX, REPORTS_PER_WORKER};
+use certus_subjects::{journal, nodes};
 
 use super::journal::{approve, give_back, lose, remove, run};
-use super::restored::restore;
+use super::restored;
 use super::rules::world;
-use crate::limits::{REPORTED_AT_ONCE, REPORTED_MAX, REPORTS_PER_WORKER};
-use crate::read::journal;
-use crate::tests::{World, manager, operator, settings, worker};
-use crate::{Command, LifeCycleCommand, listing_cas, read};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::tests::{self, World, manager, operator, worker};
 
 /// Returns a revocation from the cluster's issuer for each number.
 fn revocations(world: &World, numbers: impl IntoIterator<Item = usize>) -> Vec<Revocation> {
-    let issuer = read::all_issuers(&world.store, world.now).unwrap()[0].key_hash;
+    let issuer = issuers::all_issuers(&world.store, world.now).unwrap()[0].key_hash;
     let revocation = |number: usize| Revocation {
         cert: CertId { issuer, serial: Serial::from_random((number as u128).to_be_bytes()) },
         at: world.now,
@@ -46,7 +49,7 @@ fn i10_a_report_stays_in_the_lists_until_it_is_confirmed_also_across_another_res
     world.worker(1, "a");
     assert!(!report(&mut world, "a", [1]), "nothing was lost");
     let backup = world.store.clone();
-    restore(&mut world);
+    restored::restore(&mut world);
     assert!(report(&mut world, "a", [1, 2]) && !report(&mut world, "b", [2]));
     assert_eq!(listed(&world), [1, 2]);
 
@@ -56,7 +59,7 @@ fn i10_a_report_stays_in_the_lists_until_it_is_confirmed_also_across_another_res
     approve(&mut world);
     assert_eq!(listed(&world), [1, 2]);
     let revocations = revocations(&world, [1, 2]);
-    assert_eq!(read::revocation(&world.store, &revocations[0].cert), Ok(None));
+    assert_eq!(nodes::revocation(&world.store, &revocations[0].cert), Ok(None));
     run(&mut world, LifeCycleCommand::ConfirmKept { revocations, distrusted: Vec::new(), by: operator() });
     remove(&mut world, &worker("a"));
     assert_eq!(listed(&world), [1, 2]);
@@ -66,19 +69,16 @@ fn i10_a_report_stays_in_the_lists_until_it_is_confirmed_also_across_another_res
 fn a_removed_workers_report_leaves_the_lists_at_the_approval_and_a_much_later_report_is_in_none() {
     let mut world = world();
     world.worker(1, "liar");
-    restore(&mut world);
+    restored::restore(&mut world);
     assert!(report(&mut world, "liar", [1, 2]));
     remove(&mut world, &worker("liar"));
     assert!(report(&mut world, "honest", [2]) && !report(&mut world, "liar", [3]));
     assert_eq!(listed(&world), [1, 2]);
     approve(&mut world);
-    run(
-        &mut world,
-        LifeCycleCommand::Unblock { target: crate::BlockTarget::Id(worker("liar")), by: operator() },
-    );
+    run(&mut world, LifeCycleCommand::Unblock { target: BlockTarget::Id(worker("liar")), by: operator() });
     assert!(report(&mut world, "late", [4]));
     assert_eq!(listed(&world), [2, 4]);
-    world.wait(settings().leaf_lifetime);
+    world.wait(tests::settings().leaf_lifetime);
     assert!(report(&mut world, "late", [5]));
     assert!(!listed(&world).contains(&5));
     let counts: Vec<bool> = journal::reports(&world.store).unwrap().iter().map(|one| one.counts).collect();
@@ -88,7 +88,7 @@ fn a_removed_workers_report_leaves_the_lists_at_the_approval_and_a_much_later_re
 #[test]
 fn i6_reports_are_bounded_and_one_worker_leaves_room_for_others() {
     let mut world = world();
-    restore(&mut world);
+    restored::restore(&mut world);
     let mut recorded = |id: &str, from: usize| {
         (from..from + 10).filter(|part| report(&mut world, id, part * 1000..part * 1000 + 500)).count()
     };

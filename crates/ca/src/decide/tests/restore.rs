@@ -1,12 +1,16 @@
 //! New generations: the effects of a restore and of a recovery.
 
 use certus_pki::{CertId, Epoch, Lifetime, Reason, Role, Serial, UnixTime, error_code};
+use certus_subjects::audit::{self, Event};
+use certus_subjects::cluster::{self, Deltas, RestoredCopy, deltas_since, epoch, restored_copy};
+use certus_subjects::decision::{Refusal, RenewalDenied, Reply};
+use certus_subjects::nodes::{self, CertFilter, IssueReason, Target, cert};
+use certus_subjects::roots::bundle;
+use certus_subjects::tokens::{self, token};
 
+use crate::command::life_cycle::BeginGeneration;
+use crate::command::{Command, UnrecordedCert};
 use crate::tests::{START, World, identity, key, operator, worker};
-use crate::{
-    CertFilter, Command, Deltas, Event, IssueReason, Refusal, RenewalDenied, Reply, Target, UnrecordedCert,
-    audit, bundle, cert, certs, deltas_since, epoch, restored_copy, token, tokens,
-};
 
 fn manager() -> certus_pki::SpiffeId {
     identity(Role::Manager, "m1")
@@ -80,14 +84,14 @@ fn a_restore_revokes_every_token_and_a_recovery_none() {
 
     let reply = world.apply(&Command::Restore { made_at: START, by: manager() }).unwrap();
     assert!(matches!(reply, Reply::Restored { epoch, tokens: 2 } if epoch.generation == 2), "{reply:?}");
-    for record in tokens(&world.store, None, 10).unwrap().items {
+    for record in tokens::list_tokens(&world.store, None, 10).unwrap().items {
         assert!(!record.is_live(world.now) && record.revoked_at.is_some(), "{record:?}");
     }
     let joined = world.join(2, "web-2", &key());
     assert!(matches!(joined, Err(Refusal::TokenRevoked { .. })), "{joined:?}");
     // Known nodes can continue.
     world.renew(&held.identity, held.cert, &key()).unwrap();
-    let last = audit(&world.store, None, 100).unwrap().items;
+    let last = audit::list_audit(&world.store, None, 100).unwrap().items;
     let restored = last.iter().filter(|record| matches!(record.event, Event::Restored { tokens: 2, .. }));
     assert_eq!(restored.count(), 1);
 }
@@ -146,7 +150,7 @@ fn i5_a_single_manager_with_older_data_repeats_no_revision_and_detects_it() {
     let before = Epoch { revision: known.revision - 1, ..known };
     assert_eq!(deltas_since(&world.store, before, 10).unwrap(), Deltas::TooOld);
 
-    let found = Some(crate::RestoredCopy { known, until });
+    let found = Some(RestoredCopy { known, until });
     resume(&mut world);
     for (reported, expected) in [(lost, found), (known, None), (before, None), (resumed, None)] {
         assert_eq!(restored_copy(&world.store, reported).unwrap(), expected, "{reported}");
@@ -185,7 +189,7 @@ fn an_unknown_certificate_cannot_renew_and_can_be_revoked_once() {
     let record = cert(&world.store, &seen.cert).unwrap().unwrap();
     assert_eq!((record.how, record.revoked), (IssueReason::Unrecorded, Some((world.now, reason))));
     let filter = CertFilter { node: Some(worker("web-1")), ..CertFilter::default() };
-    assert_eq!(certs(&world.store, &filter, None, 10).unwrap().items.len(), 2);
+    assert_eq!(nodes::list_certs(&world.store, &filter, None, 10).unwrap().items.len(), 2);
     assert!(matches!(world.apply(&revoke), Err(Refusal::AlreadyExists { .. })));
     assert!(matches!(world.revoke(Target::Cert(seen.cert)), Err(Refusal::AlreadyRevoked { .. })));
     // The node itself can continue with its recorded certificate.
@@ -211,8 +215,8 @@ fn certificates_of_foreign_issuers_and_clusters_are_not_recorded() {
 #[test]
 fn i5_a_restore_of_an_older_backup_begins_a_later_generation() {
     let restore = |world: &mut World, generation| {
-        let begin = crate::BeginGeneration { backup_made_at: Some(START), generation, by: manager() };
-        world.apply(&begin.into()).map(|_| crate::epoch(&world.store).unwrap().generation)
+        let begin = BeginGeneration { backup_made_at: Some(START), generation, by: manager() };
+        world.apply(&begin.into()).map(|_| cluster::epoch(&world.store).unwrap().generation)
     };
     let mut world = World::initialised();
     let backup = world.store.clone();

@@ -4,12 +4,15 @@ use certus_pki::{
     CertId, Certificate, ErrorCode, Grant, Issuer, IssuerRef, KeptTrust, Lifetime, PrivateKey, Reason,
     Revocation, Signer, SpiffeId, error_code,
 };
+use certus_subjects::cluster::last_backup;
+use certus_subjects::issuers::{IssuerState, all_issuers};
+use certus_subjects::journal::unconfirmed;
+use certus_subjects::nodes::{Target, revocation};
+use certus_subjects::roots::bundle;
 
-use crate::tests::{START, World, key, manager, operator, settings, worker};
-use crate::{
-    BeginGeneration, IssuerState, LifeCycleCommand, Target, all_issuers, bundle, check_chain, last_backup,
-    revocation, unconfirmed,
-};
+use crate::command::life_cycle::{BeginGeneration, LifeCycleCommand};
+use crate::restore::check_chain;
+use crate::tests::{self, START, World, key, manager, operator, worker};
 
 pub(super) fn restore(world: &mut World) {
     world.wait(Lifetime::from_hours(1));
@@ -24,7 +27,7 @@ fn chain(
     node: SpiffeId,
     (issuer, issuer_key): &(Issuer, PrivateKey),
 ) -> (CertId, Vec<Vec<u8>>) {
-    let plan = settings().plan(node, key().public_key().clone(), Vec::new(), world.now);
+    let plan = tests::settings().plan(node, key().public_key().clone(), Vec::new(), world.now);
     let serial = world.serial();
     let leaf = issuer.sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial, issuer_key).unwrap();
     (CertId { issuer: issuer.key_hash(), serial }, vec![leaf, issuer.certificate().der.clone()])

@@ -1,12 +1,14 @@
 //! Revocations: a whole node in one revision, a single certificate, and no way back.
 
 use certus_pki::{Change, Directive, Epoch, Lifetime, Reason, Role, error_code};
+use certus_subjects::cluster::{Deltas, deltas_since, epoch, revision};
+use certus_subjects::decision::{Refusal, RenewalDenied, Reply};
+use certus_subjects::nodes::{RenewRequest, Target, due, latest_cert};
+use certus_subjects::roots::bundle;
+use certus_subjects::tokens::CreateToken;
 
-use crate::tests::{World, id, identity, key, operator, settings, worker};
-use crate::{
-    Command, CreateToken, Deltas, Refusal, RenewalDenied, Reply, Target, bundle, deltas_since, due, epoch,
-    latest_cert, revision,
-};
+use crate::command::{Command, Genesis};
+use crate::tests::{self, World, id, identity, key, operator, worker};
 
 #[test]
 fn a_node_is_revoked_with_all_its_certificates_in_one_revision() {
@@ -76,7 +78,7 @@ fn i10_revoked_nodes_cannot_renew_or_join() {
     world.create(create).unwrap();
     let held = world.join(1, "web-1", &mine).unwrap();
     // A renewal that was signed before the revocation and is applied after it.
-    let request = crate::RenewRequest {
+    let request = RenewRequest {
         node: held.node.clone(),
         from: held.cert,
         public_key: certus_pki::Signer::public_key(&key()).clone(),
@@ -185,8 +187,8 @@ fn a_watcher_that_reconnects_ends_with_the_same_bundle() {
     assert_eq!(deltas_since(&world.store, ahead, 4).unwrap(), Deltas::UpToDate);
     // After a restore, a watcher cannot continue from its former epoch.
     let mut restored = World::empty();
-    let Command::Genesis(genesis) = restored.genesis(settings()) else { panic!() };
-    restored.apply(&Command::Genesis(crate::Genesis { generation: 1, ..genesis })).unwrap();
+    let Command::Genesis(genesis) = restored.genesis(tests::settings()) else { panic!() };
+    restored.apply(&Command::Genesis(Genesis { generation: 1, ..genesis })).unwrap();
     restored.worker(1, "web-1");
     restored.direct(&worker("web-1")).unwrap();
     let before = Epoch { generation: 0, revision: 1 };

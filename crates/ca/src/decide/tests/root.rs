@@ -1,10 +1,15 @@
 //! Taking the root's key offline and back online.
 
 use certus_pki::{Lifetime, Sha256};
+use certus_subjects::audit;
+use certus_subjects::cluster::epoch;
+use certus_subjects::decision::{Refusal, Reply};
+use certus_subjects::limits::ROOT_KEY_SEALED_MAX;
+use certus_subjects::roots::root;
+use certus_subjects::tables::Cursor;
 
-use crate::limits::ROOT_KEY_SEALED_MAX;
+use crate::command::Command;
 use crate::tests::{World, identity, operator};
-use crate::{Command, Cursor, Refusal, Reply, audit, epoch, root};
 
 fn take(root: Sha256) -> Command {
     Command::TakeRootOffline { root, by: operator() }
@@ -52,6 +57,6 @@ fn i8_a_refused_root_command_writes_only_an_audit_record() {
     assert_eq!(refused[0], Refusal::RootNotActive { actual: foreign });
     assert!(matches!(refused[1], Refusal::NotPermitted { .. }));
     assert_eq!(root(&world.store, &key).unwrap(), before);
-    let page = audit(&world.store, None::<&Cursor>, 100).unwrap();
+    let page = audit::list_audit(&world.store, None::<&Cursor>, 100).unwrap();
     assert_eq!(page.items.iter().filter(|record| record.refused.is_some()).count(), 2);
 }

@@ -4,36 +4,41 @@ use certus_pki::{
     Bundle, CaPlan, Certificate, Change, Issuer, Issuers, Lifetime, PeerQuery, PrivateKey, Purpose, Signer,
     Validity, defaults, error_code, verify_peer,
 };
+use certus_subjects::cluster::{Deltas, deltas_since, epoch};
+use certus_subjects::decision::{Refusal, Reply};
+use certus_subjects::issuers::{self, IssuerRecord};
+use certus_subjects::nodes::cert;
+use certus_subjects::roots::{self, RotateRoot, bundle, root, root_rotation, signing_root};
+use certus_subjects::tokens::token;
 
-use crate::tests::{World, cluster, key, operator};
-use crate::{
-    Command, Deltas, Refusal, Reply, RotateRoot, bundle, cert, deltas_since, epoch, issuers, root,
-    root_rotation, signing_root, token,
-};
+use crate::command::Command;
+use crate::tests::{self, World, key, operator};
 
 /// A new root for `world`, and the command that puts it in place. Without `cross`, the current one is
 /// compromised.
 pub(super) fn rotation(world: &mut World, cross: bool) -> (Issuer, PrivateKey, RotateRoot) {
     let key = key();
-    let number = crate::roots(&world.store).unwrap().len() + 1;
+    let number = roots::all_roots(&world.store).unwrap().len() + 1;
     let plan = CaPlan {
         common_name: format!("prod root {number}"),
-        ..CaPlan::root(&cluster(), Validity::starting(world.now, defaults::ROOT_LIFETIME))
+        ..CaPlan::root(&tests::cluster(), Validity::starting(world.now, defaults::ROOT_LIFETIME))
     };
     let serial = world.serial();
     let new = Issuer::self_signed(&plan, serial, &key).unwrap();
     let ends = world.root.certificate().not_after;
-    let plan = CaPlan::same_as(new.certificate(), &cluster(), ends);
+    let plan = CaPlan::same_as(new.certificate(), &tests::cluster(), ends);
     let serial = world.serial();
     let signed = world.root.sign_ca(&plan, key.public_key(), serial, &world.root_key).unwrap();
     let (mut anew, now) = (Vec::new(), world.now);
-    let is_live = |issuer: &crate::IssuerRecord| issuer.active && issuer.not_after >= now;
-    let stays = |issuer: &crate::IssuerRecord| {
-        cross || crate::shared_key(&world.store, &issuer.key_hash).unwrap().is_none()
+    let is_live = |issuer: &IssuerRecord| issuer.active && issuer.not_after >= now;
+    let stays = |issuer: &IssuerRecord| {
+        cross || issuers::shared_key(&world.store, &issuer.key_hash).unwrap().is_none()
     };
-    for issuer in Vec::from_iter(issuers(&world.store).unwrap().into_iter().filter(is_live).filter(stays)) {
+    for issuer in
+        Vec::from_iter(issuers::node_issuers(&world.store).unwrap().into_iter().filter(is_live).filter(stays))
+    {
         let issuer = Certificate::from_der(&issuer.der).unwrap();
-        let plan = CaPlan::same_as(&issuer, &cluster(), new.certificate().not_after);
+        let plan = CaPlan::same_as(&issuer, &tests::cluster(), new.certificate().not_after);
         let serial = world.serial();
         anew.push(new.sign_ca(&plan, &issuer.public_key, serial, &key).unwrap().certificate().der.clone());
     }

@@ -1,14 +1,19 @@
 //! The steps that concern the root, where a theft or a restore meets a rotation or an offline key.
 
 use certus_pki::Feature;
+use certus_subjects::checklist::{self, Task};
+use certus_subjects::roots::{self, RootRecord, RotateRoot};
+use certus_subjects::{issuers, managers, nodes};
 
-use super::journal::{give_back, lose, run};
+use super::journal::{approve, give_back, lose, run};
 use super::lost_issuers::is_open;
 use super::root_rotation::rotation;
 use super::rules::world;
-use crate::record::Task;
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{World, manager, operator, secret};
-use crate::{Command, LifeCycleCommand, RotateRoot, read};
+use crate::views::checklist::Step;
+use crate::views::outstanding;
 
 /// Returns a cluster with a second manager.
 fn pair() -> World {
@@ -22,8 +27,8 @@ fn pair() -> World {
     world
 }
 
-fn signing(world: &World) -> crate::RootRecord {
-    read::signing_root(&world.store).unwrap().unwrap()
+fn signing(world: &World) -> RootRecord {
+    roots::signing_root(&world.store).unwrap().unwrap()
 }
 
 fn take_offline(world: &mut World) {
@@ -46,10 +51,10 @@ fn finish(world: &mut World) {
 fn report(world: &mut World) {
     let node = manager("m2");
     // A restore has removed it.
-    if read::manager(&world.store, &node).unwrap().is_some() {
+    if managers::manager(&world.store, &node).unwrap().is_some() {
         run(world, Command::RemoveManager { node: node.clone(), compromised: true, by: operator() });
     }
-    let cert = read::node(&world.store, &operator()).unwrap().unwrap().newest;
+    let cert = nodes::node(&world.store, &operator()).unwrap().unwrap().newest;
     run(world, LifeCycleCommand::ReportCompromise { node, salt: secret(9), cert, by: operator() });
 }
 
@@ -112,17 +117,17 @@ fn i10_a_theft_that_returns_after_a_planned_rotation_still_ends_the_former_root(
         rotate(&mut world);
         end(&mut world);
         give_back(&mut world, &kept);
-        let open = read::open_tasks(&world.store).unwrap();
+        let open = checklist::open_tasks(&world.store).unwrap();
         assert!(open.iter().any(|open| open.task == task && !open.cause.is_planned()), "{open:?}");
     }
 }
 
-fn steps(world: &World) -> Vec<crate::Step> {
-    let outstanding = crate::outstanding(&world.store, &Default::default(), world.now).unwrap();
-    crate::checklist(&world.store, &outstanding, Default::default(), world.now).unwrap()
+fn steps(world: &World) -> Vec<Step> {
+    let outstanding = outstanding::outstanding(&world.store, &Default::default(), world.now).unwrap();
+    crate::views::checklist::checklist(&world.store, &outstanding, Default::default(), world.now).unwrap()
 }
 
-fn step(world: &World, name: &str) -> Option<(usize, crate::Step)> {
+fn step(world: &World, name: &str) -> Option<(usize, Step)> {
     steps(world).into_iter().enumerate().find(|(_, step)| step.name == name)
 }
 
@@ -192,7 +197,7 @@ fn a_backup_from_before_an_approval_does_not_count() {
     tick(&mut world, "repeat-lost");
     run(&mut world, LifeCycleCommand::RecordBackup { by: manager("m1") });
     assert_eq!(step(&world, "backup"), None);
-    super::journal::approve(&mut world);
+    approve(&mut world);
     assert!(step(&world, "backup").is_some());
 }
 
@@ -231,11 +236,11 @@ fn a_root_that_a_restore_has_brought_back_is_replaced_before_programs_get_it() {
 #[test]
 fn i10_the_distrust_of_a_lost_manager_asks_for_the_offline_roots_list() {
     let mut world = after(&[]);
-    let lost = read::manager(&world.store, &manager("m2")).unwrap().unwrap().issuers[0];
+    let lost = managers::manager(&world.store, &manager("m2")).unwrap().unwrap().issuers[0];
     let backup = world.store.clone();
     lose(&mut world, &backup);
     assert!(!is_open(&world, &Task::SignList));
-    let not_after = read::issuer(&world.store, &lost).unwrap().unwrap().not_after;
+    let not_after = issuers::issuer(&world.store, &lost).unwrap().unwrap().not_after;
     let distrusted = vec![certus_pki::IssuerRef { key_hash: lost, not_after }];
     run(&mut world, LifeCycleCommand::ConfirmKept { revocations: Vec::new(), distrusted, by: operator() });
     assert!(is_open(&world, &Task::SignList));

@@ -4,14 +4,18 @@ use std::collections::BTreeSet;
 use std::ops::Bound::Unbounded;
 
 use certus_pki::{CertId, Feature, Grant, Lifetime, Role, Serial, Sha256, Signer, SpiffeId, defaults};
+use certus_subjects::decision::{IssueDecision, Issued, Refusal, RenewalDenied, Reply, RuleRefusal};
+use certus_subjects::nodes::{self, Target};
+use certus_subjects::roots;
+use certus_subjects::rules::{self, AdmissionRule, Condition, Login, RuleRequest};
+use certus_subjects::store::{Table, View};
+use certus_subjects::tokens::{self, CreateToken};
 
-use crate::store::{Table, View};
-
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{World, id, identity, key, manager, operator, worker};
-use crate::{
-    AdmissionRule, Command, CreateToken, IssueDecision, Issued, LifeCycleCommand, Presence, Refusal,
-    RenewalDenied, Reply, RuleRefusal, RuleRequest, Target, read,
-};
+use crate::views::effects;
+use crate::views::steps::{self, Presence};
 
 const HOUR: Lifetime = Lifetime::from_hours(1);
 
@@ -23,7 +27,7 @@ pub(super) fn rule(name: &str, role: Role, grant: Grant) -> AdmissionRule {
         keys: None,
         audience: "spiffe://prod".into(),
         login: None,
-        claims: vec![crate::Condition::new("groups", name)],
+        claims: vec![Condition::new("groups", name)],
         token_lifetime_max: defaults::RULE_TOKEN_LIFETIME_MAX,
         role,
         grant,
@@ -58,7 +62,7 @@ pub(super) fn set(world: &mut World, rule: AdmissionRule) {
 
 /// A join with a new token and a new key.
 pub(super) fn request(world: &World, rule: &str, name: &str) -> RuleRequest {
-    let record = read::admission_rule(&world.store, &id(rule)).unwrap().unwrap();
+    let record = rules::admission_rule(&world.store, &id(rule)).unwrap().unwrap();
     let public_key = key().public_key().clone();
     RuleRequest {
         rule: Some((id(rule), record.version)),
@@ -74,7 +78,7 @@ pub(super) fn request(world: &World, rule: &str, name: &str) -> RuleRequest {
 
 pub(super) fn sign(world: &World, request: &RuleRequest) -> Result<Vec<u8>, Refusal> {
     let serial = Serial::from_random(*request.public_key.hash().as_bytes().first_chunk().unwrap());
-    Ok(match crate::plan_by_rule(&world.store, world.now, request).unwrap()? {
+    Ok(match rules::plan_by_rule(&world.store, world.now, request).unwrap()? {
         IssueDecision::New(plan) => world
             .issuer
             .sign_leaf(certus_pki::NodeSubject::RoleAndId, &plan, serial, &world.issuer_key)
@@ -97,11 +101,11 @@ pub(super) fn join(world: &mut World, rule: &str, name: &str) -> Result<Issued, 
 }
 
 pub(super) fn is_live(world: &World, cert: CertId) -> bool {
-    read::cert(&world.store, &cert).unwrap().unwrap().is_live(world.now)
+    nodes::cert(&world.store, &cert).unwrap().unwrap().is_live(world.now)
 }
 
 pub(super) fn is_on_record(world: &World, node: &SpiffeId) -> bool {
-    read::node(&world.store, node).unwrap().is_some()
+    nodes::node(&world.store, node).unwrap().is_some()
 }
 
 pub(super) fn is_blocked(joined: Result<Issued, Refusal>) -> bool {
@@ -121,7 +125,7 @@ pub(super) fn pass(world: &mut World, hours: u32) {
     };
     world.wait(Lifetime::from_hours(hours));
     for _ in 0..10 {
-        for step in crate::next_steps(&world.store, &presence, world.now).unwrap() {
+        for step in steps::next_steps(&world.store, &presence, world.now).unwrap() {
             world.apply(&step).unwrap();
         }
     }
@@ -203,7 +207,7 @@ fn a_login_keeps_earlier_certificates_unless_the_rule_differs_or_the_grant_rises
         set(&mut world, rule(name, Role::Client, grant));
         let next = join(&mut world, name, "ann").unwrap();
         assert_eq!(is_live(&world, last.cert), is_kept, "{name} with {grant}");
-        assert_eq!(read::grant_of(&world.store, &next.node).unwrap(), grant);
+        assert_eq!(nodes::grant_of(&world.store, &next.node).unwrap(), grant);
         last = next;
     }
 }
@@ -242,7 +246,7 @@ fn a_removal_blocks_an_id_until_the_subject_of_a_replace_token_joins() {
         let (token, subject) = (create.secret_hash.into(), request(&world, rule, rule).subject);
         world.apply(&LifeCycleCommand::HandOver { create, subject }.into()).unwrap();
         join(&mut world, rule, rule).unwrap();
-        assert!(!read::token(&world.store, &token).unwrap().unwrap().is_live(world.now));
+        assert!(!tokens::token(&world.store, &token).unwrap().unwrap().is_live(world.now));
         world.revoke(Target::Node(node)).unwrap();
         pass(&mut world, 2);
         assert_eq!(is_blocked(join(&mut world, rule, rule)), has_blocks || rule != "pods");
@@ -263,9 +267,9 @@ fn a_replaced_rule_lowers_grants_at_once_and_keeps_the_ids_of_workers() {
     let mut world = world();
     let ann = join(&mut world, "staff", "ann").unwrap().node;
     set(&mut world, rule("staff", Role::Client, Grant::Read));
-    assert_eq!(read::grant_of(&world.store, &ann).unwrap(), Grant::Read);
+    assert_eq!(nodes::grant_of(&world.store, &ann).unwrap(), Grant::Read);
     set(&mut world, rule("staff", Role::Client, Grant::Admin));
-    assert_eq!(read::grant_of(&world.store, &ann).unwrap(), Grant::Read);
+    assert_eq!(nodes::grant_of(&world.store, &ann).unwrap(), Grant::Read);
 
     join(&mut world, "vms", "db").unwrap();
     let rule = AdmissionRule { id: Some("new-{sub}".into()), ..rule("vms", Role::Worker, Grant::None) };
@@ -276,7 +280,7 @@ fn a_replaced_rule_lowers_grants_at_once_and_keeps_the_ids_of_workers() {
 #[test]
 fn a_removed_person_is_blocked_under_every_id_also_after_the_login_has_ended() {
     let mut world = world();
-    let login = Some(crate::Login::default());
+    let login = Some(Login::default());
     set(&mut world, AdmissionRule { login, ..rule("staff", Role::Client, Grant::Read) });
     let ann = join(&mut world, "staff", "ann").unwrap().node;
     pass(&mut world, 2);
@@ -292,7 +296,7 @@ fn a_removed_person_is_blocked_under_every_id_also_after_the_login_has_ended() {
 
     let consent = CreateToken {
         secret_hash: Sha256::of(b"consent"),
-        root: read::signing_root(&world.store).unwrap().unwrap().key_hash,
+        root: roots::signing_root(&world.store).unwrap().unwrap().key_hash,
         role: Role::Client,
         id: Some(ann.id),
         sans: Vec::new(),
@@ -339,7 +343,7 @@ fn a_compromised_client_is_traced_and_blocked_after_its_deletion_or_release() {
         }
         let thief = join(&mut world, "door", "thief").unwrap();
         let report = [LifeCycleCommand::ReportOperator { node: ann, by: operator() }.into()];
-        let effects = crate::preview(&world.store, world.now, &report).unwrap().unwrap();
+        let effects = effects::preview(&world.store, world.now, &report).unwrap().unwrap();
         assert_eq!(effects.revoked, [thief.cert]);
         world.apply(&report[0]).unwrap();
         pass(&mut world, 2);
@@ -358,7 +362,7 @@ fn an_approval_after_a_restore_does_not_free_a_node_from_its_rule() {
     world.wait(Lifetime::from_minutes(30));
     let chain = vec![sign(&world, &request(&world, "vms", "a")).unwrap()];
     world.apply(&LifeCycleCommand::RecordChain { chain, grant: Grant::None, by: operator() }.into()).unwrap();
-    let newest = read::node(&world.store, &node).unwrap().unwrap().newest;
+    let newest = nodes::node(&world.store, &node).unwrap().unwrap().newest;
     assert_eq!(
         world.renew(&node, newest, &key()),
         Err(RuleRefusal::NeedsToken { node: node.clone() }.into())

@@ -10,31 +10,26 @@ use certus_pki::{
     Certificate, Feature, Issuer, Lifetime, PrivateKey, Reason, San, Signer, Subject, TokenId, Validity,
     defaults,
 };
-
-use crate::store::{Table, View};
-use crate::tests::{World, key, manager, operator};
-use crate::{
-    AccountChange, AccountId, Command, CreateServiceToken, Event, OrderId, ProofOutcome, Refusal, Reply,
-    ServiceCert, ServiceCertFilter, ServiceCommand, ServiceDecision, ServiceHolder, ServiceProfile,
-    ServiceRefusal, ServiceReply, ServiceRequest, audit, find_service_certs, open_service_account,
-    plan_service, service_cert, service_certs, service_token,
+use certus_subjects::apps::{
+    AccountChange, AccountId, OrderId, ProofOutcome, ServiceCert, ServiceCertFilter, ServiceDecision,
+    ServiceHolder, ServiceProfile, ServiceRequest, find_service_certs, open_service_account, plan_service,
+    service_cert, service_certs,
 };
+use certus_subjects::audit::{self, Event};
+use certus_subjects::decision::{Refusal, Reply, ServiceRefusal, ServiceReply};
+use certus_subjects::nodes::Target;
+use certus_subjects::store::{Table, View};
+use certus_subjects::tokens::{CreateServiceToken, service_token};
 
-const TOKEN: TokenId = TokenId::from_bytes([1; 6]);
+use crate::command::Command;
+use crate::command::service::ServiceCommand;
+use crate::tests::{World, key, manager, operator};
 
 /// A cluster whose first manager has an issuer for services.
 struct Services {
     world: World,
     issuer: Issuer,
     issuer_key: PrivateKey,
-}
-
-fn names(texts: &[&str]) -> Vec<San> {
-    texts.iter().map(|text| text.parse().unwrap()).collect()
-}
-
-fn order(number: u8) -> OrderId {
-    OrderId([number; 16])
 }
 
 impl Services {
@@ -124,6 +119,16 @@ impl Services {
             other => panic!("{other:?}"),
         }
     }
+}
+
+const TOKEN: TokenId = TokenId::from_bytes([1; 6]);
+
+fn names(texts: &[&str]) -> Vec<San> {
+    texts.iter().map(|text| text.parse().unwrap()).collect()
+}
+
+fn order(number: u8) -> OrderId {
+    OrderId([number; 16])
 }
 
 fn request(account: AccountId, number: u8, name: &str, key: &PrivateKey) -> ServiceRequest {
@@ -314,7 +319,7 @@ fn operators_revoke_certificates_of_services_like_others() {
     let mut services = Services::new();
     let account = services.account(true);
     let (_, issued) = services.issue(&request(account, 1, "web.apps.internal", &key())).unwrap();
-    let revoked = services.world.revoke(crate::Target::Cert(issued.cert)).unwrap();
+    let revoked = services.world.revoke(Target::Cert(issued.cert)).unwrap();
     assert!(matches!(revoked, Reply::Service(ServiceReply::Revoked { cert, .. }) if cert == issued.cert));
     assert_eq!(services.world.store.rows(Table::Revoked), Ok(1), "lists of revoked certificates contain it");
 }
@@ -389,10 +394,10 @@ fn i2_after_a_restore_of_an_earlier_version_accounts_stay_and_tokens_admit_no_mo
 #[test]
 fn every_change_is_in_the_audit_log() {
     let mut services = Services::new();
-    let before = audit(&services.world.store, None, 500).unwrap().items.len();
+    let before = audit::list_audit(&services.world.store, None, 500).unwrap().items.len();
     let account = services.account(true);
     services.issue(&request(account, 1, "web.apps.internal", &key())).unwrap();
-    let records = audit(&services.world.store, None, 500).unwrap().items;
+    let records = audit::list_audit(&services.world.store, None, 500).unwrap().items;
     assert_eq!(records.len() - before, 3, "a token, an account, a certificate");
     assert!(records[before..].iter().all(|record| matches!(record.event, Event::Service(_))));
 }

@@ -1,10 +1,11 @@
 //! Rules whose nodes share a subject and a token.
 
 use certus_pki::{Grant, Reason, Role, Sha256};
+use certus_subjects::blocks::BlockTarget;
+use certus_subjects::rules::{AdmissionRule, RuleRequest};
 
 use super::rules::{admit, is_blocked, is_live, pass, request, rule, set, world};
-use crate::command::{LifeCycleCommand, RuleRequest};
-use crate::record::{AdmissionRule, BlockTarget};
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{World, identity, operator};
 
 #[test]

@@ -1,13 +1,14 @@
 //! The form of the nodes' subjects, in a cluster of an earlier version.
 
 use certus_pki::{Certificate, Feature, Lifetime, NodeSubject, defaults};
+use certus_subjects::decision::{IssueDecision, Refusal};
+use certus_subjects::limits::PLAN_TOLERANCE;
+use certus_subjects::nodes::{self, Target, plan_join};
+use certus_subjects::settings::{bare_id_certs, node_subject, subject_of};
 
-use crate::limits::PLAN_TOLERANCE;
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{World, key, manager, operator, secret, worker};
-use crate::{
-    Command, IssueDecision, LifeCycleCommand, Refusal, Target, bare_id_certs, node_subject, plan_join,
-    subject_of,
-};
 
 fn upgraded() -> World {
     let mut world = World::without_features();
@@ -109,7 +110,7 @@ fn a_bare_id_stays_listed_if_the_crl_of_its_removed_manager_cannot_take_the_revo
     let bare = bare_id_certs(&world.store, world.now).unwrap();
     let has = |id: &str| bare.iter().any(|(node, _)| node.id.as_str() == id);
     assert_eq!(["early", "postgres", "m1"].map(has), [false, true, true]);
-    let cert = crate::node(&world.store, &operator()).unwrap().unwrap().newest;
+    let cert = nodes::node(&world.store, &operator()).unwrap().unwrap().newest;
     let report =
         LifeCycleCommand::ReportCompromise { node: manager("m1"), salt: secret(9), cert, by: operator() };
     world.apply(&report.into()).unwrap();

@@ -1,13 +1,17 @@
 //! A withdrawal covers what its party could return with. The generated histories of the life-cycle test have the sequences.
 
 use certus_pki::{Feature, Grant, Lifetime, Reason, Role, San};
+use certus_subjects::decision::{Refusal, RenewalDenied};
+use certus_subjects::nodes::Target;
+use certus_subjects::rules::{AdmissionRule, Condition};
+use certus_subjects::tokens::{self, CreateToken, Terms};
 
 use super::rules::{is_live, join, request, rule, set, sign, world, world_with};
-use crate::tests::{World, id, key, manager, operator, worker};
-use crate::{
-    AdmissionRule, Command, Condition, CreateToken, LifeCycleCommand, Presence, Refusal, RenewalDenied,
-    Target, Terms, next_steps, plan_withdrawal, steps_after_renewal,
-};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::command::withdrawal::plan_withdrawal;
+use crate::tests::{self, World, id, key, manager, operator, worker};
+use crate::views::steps::{Presence, next_steps, steps_after_renewal};
 
 type Start = fn() -> World;
 
@@ -194,7 +198,7 @@ fn a_lower_grant_closes_the_token_that_would_raise_it_again() {
     let token = world
         .create(CreateToken { role, grant, id: Some(id("ann")), replace: true, ..world.token(2) })
         .unwrap();
-    let node = crate::tests::identity(role, "ann");
+    let node = tests::identity(role, "ann");
     world.apply(&Command::SetGrant { node, grant: Grant::Read, by: operator() }).unwrap();
-    assert!(!crate::token(&world.store, &token).unwrap().unwrap().is_live(world.now));
+    assert!(!tokens::token(&world.store, &token).unwrap().unwrap().is_live(world.now));
 }

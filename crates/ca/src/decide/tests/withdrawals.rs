@@ -8,22 +8,26 @@ mod restored_tokens;
 mod user_names;
 
 use certus_pki::{Feature, Grant, Lifetime, Reason, Role, SpiffeId, UnixTime};
+use certus_subjects::blocks::{self, BlockTarget};
+use certus_subjects::decision::{Refusal, RuleRefusal};
+use certus_subjects::nodes::{HolderKind, Target};
+use certus_subjects::suspensions::{self, Suspendable};
+use certus_subjects::tokens::CreateToken;
+use certus_subjects::{apps, rules};
 
-use super::rules::{
-    admit, is_blocked, is_live, join, pass, request, rule, set, use_feature, world, world_with,
-};
+use super::rules::{is_blocked, is_live, join, pass, request, rule, set, use_feature, world, world_with};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{World, id, identity, key, manager, operator, worker};
-use crate::{
-    AdmissionRule, BlockTarget, Command, CreateToken, Effects, LifeCycleCommand, Outcome, Refusal,
-    RuleRefusal, RuleRequest, Subject, Suspendable, Target, read,
-};
+use crate::views::effects;
+use crate::views::report::{Effects, Outcome, Subject};
 
 const ANN: &str = "ann@example.org";
 
 fn run(world: &mut World, command: impl Into<Command>) -> Result<Effects, Refusal> {
     let command = command.into();
     world.wait(Lifetime::from_secs(10));
-    let effects = crate::preview(&world.store, world.now, std::slice::from_ref(&command)).unwrap();
+    let effects = effects::preview(&world.store, world.now, std::slice::from_ref(&command)).unwrap();
     world.apply(&command).and(effects)
 }
 
@@ -36,7 +40,7 @@ fn unblock(target: BlockTarget, by: SpiffeId) -> LifeCycleCommand {
 }
 
 fn blocks(world: &World) -> Vec<String> {
-    let page = read::blocks(&world.store, None, 100).unwrap();
+    let page = blocks::list_blocks(&world.store, None, 100).unwrap();
     page.items.iter().map(|block| format!("{} by {}", block.target, block.by.id)).collect()
 }
 
@@ -56,7 +60,7 @@ fn shows_address(world: &mut World, name: &str, address: &str) {
 }
 
 fn open_rules(world: &World) -> Vec<String> {
-    let rules = read::admission_rules(&world.store).unwrap().into_iter();
+    let rules = rules::admission_rules(&world.store).unwrap().into_iter();
     rules.filter(|record| record.suspended_at.is_none()).map(|record| record.rule.name.to_string()).collect()
 }
 
@@ -96,7 +100,7 @@ fn one_command_ends_a_block_in_every_state() {
                 join(&mut world, rule, "a").unwrap();
             }
             if state == "released" {
-                let record = read::admission_rule(&world.store, &id(rule)).unwrap().unwrap();
+                let record = rules::admission_rule(&world.store, &id(rule)).unwrap().unwrap();
                 run(
                     &mut world,
                     LifeCycleCommand::RemoveRule { name: id(rule), revoke: true, by: operator() },
@@ -222,7 +226,7 @@ fn a_confirmation_brings_back_only_what_its_incident_has_suspended() {
         assert_eq!(other, ["door by incident 1 (client/ann)"]);
         run(&mut world, confirm(second, &[], operator())).unwrap();
         assert_eq!(open_rules(&world), ["pods", "staff", "vms"]);
-        let reported = read::incidents(&world.store).unwrap()[0].at;
+        let reported = suspensions::all_incidents(&world.store).unwrap()[0].at;
         run(&mut world, confirm(reported, &["ann"], operator())).unwrap();
         assert_eq!(open_rules(&world), ["door", "pods", "staff", "vms"]);
     }
@@ -250,7 +254,7 @@ fn a_time_that_fits_two_incidents_needs_their_names() {
 fn a_confirmation_during_an_intrusion_does_not_count() {
     let mut world = world();
     steal_ann(&mut world);
-    let (second, reported) = (world.now, read::incidents(&world.store).unwrap()[0].at);
+    let (second, reported) = (world.now, suspensions::all_incidents(&world.store).unwrap()[0].at);
     // The thief of the manager writes in the admin's name.
     run(&mut world, confirm(reported, &[], operator())).unwrap();
     steal_manager(&mut world);
@@ -265,7 +269,7 @@ fn a_login_by_a_rule_that_a_thief_has_confirmed_is_revoked_with_the_thief() {
     let mut world = world();
     steal_ann(&mut world);
     world.admin(2, "dan");
-    let confirmation = confirm(read::incidents(&world.store).unwrap()[0].at, &[], client("dan"));
+    let confirmation = confirm(suspensions::all_incidents(&world.store).unwrap()[0].at, &[], client("dan"));
     run(&mut world, confirmation).unwrap();
     let accomplice = join(&mut world, "door", "eve").unwrap();
     run(&mut world, LifeCycleCommand::ReportOperator { node: client("dan"), by: operator() }).unwrap();
@@ -280,10 +284,7 @@ fn the_revocation_of_one_certificate_names_a_node_that_has_another() {
         let revoke =
             Command::Revoke { target: Target::Cert(cert), reason: Reason::KeyCompromise, by: operator() };
         let effects = run(&mut world, revoke).unwrap();
-        assert_eq!(
-            names(&effects, Subject::Holder(crate::HolderKind::Operator), Outcome::StillOpen),
-            remaining
-        );
+        assert_eq!(names(&effects, Subject::Holder(HolderKind::Operator), Outcome::StillOpen), remaining);
     }
 }
 
@@ -319,7 +320,7 @@ fn a_time_after_the_report_is_refused_and_replays_as_before() {
 fn an_expired_certificate_has_lost_its_right_with_its_node_also_after_the_id_is_back() {
     let mut world = world();
     let first = join(&mut world, "vms", "vm").unwrap();
-    let has_lost = |world: &World, cert| read::has_lost_right(&world.store, &cert).unwrap();
+    let has_lost = |world: &World, cert| apps::has_lost_right(&world.store, &cert).unwrap();
     world.wait(Lifetime::from_hours(2));
     assert!(!has_lost(&world, first.cert));
     run(&mut world, block(BlockTarget::Id(first.node.clone()), operator())).unwrap();
@@ -355,6 +356,6 @@ fn the_certificates_of_programs_end_with_that_of_a_worker_by_rule() {
     let (vm, web) = (join(&mut world, "vms", "vm").unwrap().node, world.worker(1, "web").identity);
     let own_end = world.now.plus(Lifetime::from_hours(1));
     world.wait(Lifetime::from_minutes(40));
-    let end = |node| read::dependents_end(&world.store, node, world.now).unwrap();
+    let end = |node| apps::dependents_end(&world.store, node, world.now).unwrap();
     assert_eq!((end(&vm), end(&web)), (Some(own_end), None));
 }

@@ -3,11 +3,13 @@
 use std::net::IpAddr;
 
 use certus_pki::Grant;
+use certus_subjects::audit::{AuditRecord, Event};
+use certus_subjects::format::Document;
 
-use super::rotation::{audit, checked};
-use super::{Document, decode_logged, encode_command, encode_for_log, hex};
+use super::hex;
+use super::rotation::{self, checked};
 use crate::command::Command;
-use crate::record::{AuditRecord, Event};
+use crate::format::{decode_logged, encode_command, encode_for_log};
 use crate::tests::operator;
 
 const GOLDEN: &str = include_str!("../../../tests/golden/address.hex");
@@ -17,7 +19,7 @@ fn command() -> Command {
 }
 
 fn record(from: Option<IpAddr>) -> AuditRecord {
-    AuditRecord { from, ..audit(Event::GrantChanged { node: operator(), grant: Grant::Operate }) }
+    AuditRecord { from, ..rotation::audit(Event::GrantChanged { node: operator(), grant: Grant::Operate }) }
 }
 
 #[test]

@@ -1,11 +1,14 @@
 //! Golden bytes of the values for adopting a CA.
 
 use certus_pki::{CertId, Change, Delta, Epoch, Reason, Serial};
+use certus_subjects::apps::{ServiceCert, ServiceHolder};
+use certus_subjects::audit::Event;
+use certus_subjects::decision::Reply;
+use certus_subjects::roots::{AdoptCa, AdoptedCa, AdoptedCert, AdoptedIssuer};
 
 use super::examples::{AT, digest};
-use super::rotation::{audit, checked};
-use crate::command::{AdoptCa, Command, Reply};
-use crate::record::{AdoptedCa, AdoptedCert, AdoptedIssuer, Event, ServiceCert, ServiceHolder};
+use super::rotation::{self, checked};
+use crate::command::Command;
 use crate::tests::operator;
 
 const GOLDEN: &str = include_str!("../../../tests/golden/adoption.hex");
@@ -31,7 +34,10 @@ fn the_encodings_for_lists_and_email_names_have_not_changed() {
     let today = [
         checked("adopt-issuer", &Command::AdoptIssuer { issuer: issuer.clone(), by: operator() }),
         checked("adopted-issuer", &issuer),
-        checked("audit-list-published", &audit(Event::AdoptedListPublished { ca: digest(1), has_key: true })),
+        checked(
+            "audit-list-published",
+            &rotation::audit(Event::AdoptedListPublished { ca: digest(1), has_key: true }),
+        ),
         checked("cert-with-email", &cert),
     ]
     .concat();
@@ -65,8 +71,8 @@ fn the_encodings_have_not_changed() {
         checked("adopted-cert-revoked", &Reply::AdoptedCertRevoked { cert, revision: 9 }),
         checked("adopted-ca", &AdoptedCa { root_der: b"root".to_vec(), adopted_at: AT }),
         checked("adopted-cert", &record),
-        checked("audit-ca-adopted", &audit(Event::CaAdopted { root: digest(1), certs: 3 })),
-        checked("audit-distrusted", &audit(Event::AdoptedCaDistrusted { root: Some(digest(1)) })),
+        checked("audit-ca-adopted", &rotation::audit(Event::CaAdopted { root: digest(1), certs: 3 })),
+        checked("audit-distrusted", &rotation::audit(Event::AdoptedCaDistrusted { root: Some(digest(1)) })),
         checked("change-adopted-roots", &Delta { epoch, changes: vec![Change::AdoptedRoots(Vec::new())] }),
     ]
     .concat();

@@ -1,14 +1,18 @@
 //! Golden bytes of the values of the features `checklist` and `time-correction`.
 
 use certus_pki::{Sha256, UnixTime};
+use certus_subjects::audit::{Event, LifeCycleEvent};
+use certus_subjects::checklist::{Cause, OpenTask, Task};
+use certus_subjects::cluster::TimeCorrection;
 
-use super::rotation::{audit, checked};
-use crate::command::{Command, LifeCycleCommand};
+use super::rotation::{self, checked};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::format::{encode_for_log, sets_time_back};
-use crate::record::{Cause, Event, LifeCycleEvent, OpenTask, Task, TimeCorrection};
 use crate::tests::{START, id, operator};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/checklist.hex");
+
 const LATER: UnixTime = UnixTime::from_secs(2_000_000_000);
 
 fn set_back() -> Command {
@@ -21,7 +25,7 @@ fn end_step() -> Command {
 
 #[test]
 fn the_encodings_have_not_changed() {
-    let event = |event| audit(Event::LifeCycle(event));
+    let event = |event| rotation::audit(Event::LifeCycle(event));
     let mut today = vec![
         checked("set-back", &set_back()),
         checked("was-set-back", &event(LifeCycleEvent::TimeSetBack { from: LATER })),

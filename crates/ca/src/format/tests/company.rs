@@ -1,15 +1,16 @@
 //! Golden bytes of the values of the features `company-root` and `hardware-keys`.
 
 use certus_pki::{Epoch, Sha256};
+use certus_subjects::audit::{Event, LifeCycleEvent};
+use certus_subjects::checklist::{Cause, OpenTask, Task};
+use certus_subjects::decision::Refusal;
+use certus_subjects::journal::{JournalEntry, Withdrawal};
+use certus_subjects::roots::{RootPlace, RootSignature, RootSignatures};
 
 use super::examples::AT;
-use super::rotation::{audit, checked};
-use crate::command::{Command, LifeCycleCommand};
-use crate::record::{
-    Cause, Event, JournalEntry, LifeCycleEvent, OpenTask, RootPlace, RootSignature, RootSignatures, Task,
-    Withdrawal,
-};
-use crate::refusal::Refusal;
+use super::rotation::{self, checked};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::operator;
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/company.hex");
@@ -20,7 +21,7 @@ fn the_encodings_have_not_changed() {
     let path = vec![b"answer".to_vec(), b"company".to_vec()];
     let signature = RootSignature { root, path, not_after: AT, room: 2, limits_names: true };
     let place = RootPlace { root, uri: "pkcs11:object=root".to_owned() };
-    let event = |event| audit(Event::LifeCycle(event));
+    let event = |event| rotation::audit(Event::LifeCycle(event));
     let entry = |withdrawal| JournalEntry { epoch: Epoch { generation: 1, revision: 2 }, at: AT, withdrawal };
     let today = [
         checked("signatures", &RootSignatures { installed: vec![signature.clone()], removed: Vec::new() }),

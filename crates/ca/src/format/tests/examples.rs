@@ -4,39 +4,42 @@ use certus_pki::{
     CertId, Change, Delta, Directive, Epoch, Grant, IssuerRef, Lifetime, PublicKey, Reason, Revocation, Role,
     San, Serial, Sha256, TokenId, UnixTime,
 };
+use certus_subjects::audit::Event;
+use certus_subjects::decision::{Issued, Refusal, RenewalDenied, Reply};
+use certus_subjects::managers::{ManagerRecord, RegisterManager};
+use certus_subjects::nodes::{
+    CertRecord, IssueReason, JoinRequest, NodeRecord, NodeState, RenewRequest, Target,
+};
+use certus_subjects::settings::Settings;
+use certus_subjects::tokens::{CreateToken, TokenRecord};
 
 use super::unhex;
-use crate::command::{
-    Command, CreateToken, Genesis, Issued, JoinRequest, RegisterManager, RenewRequest, Reply, Settings,
-    Target,
-};
-use crate::record::{CertRecord, Event, IssueReason, ManagerRecord, NodeRecord, NodeState, TokenRecord};
-use crate::refusal::{Refusal, RenewalDenied};
+use crate::command::{Command, Genesis};
 use crate::tests::{id, manager, operator, worker};
 
-pub(crate) const AT: UnixTime = UnixTime::from_secs(1_795_305_600);
+pub(super) const AT: UnixTime = UnixTime::from_secs(1_795_305_600);
 
-pub(crate) fn digest(byte: u8) -> Sha256 {
+pub(super) fn digest(byte: u8) -> Sha256 {
     Sha256::from_bytes([byte; 32])
 }
 
-pub(crate) fn cert() -> CertId {
+pub(super) fn cert() -> CertId {
     CertId { issuer: digest(0x11), serial: Serial::from_random([0x22; 16]) }
 }
 
-pub(crate) fn token_id() -> TokenId {
+pub(super) fn token_id() -> TokenId {
     TokenId::from_bytes([1, 2, 3, 4, 5, 6])
 }
 
 /// The base point of P-256 (SEC 2, 2.4.2), whose private key is 1.
-pub(crate) fn public_key() -> PublicKey {
+pub(super) fn public_key() -> PublicKey {
     let spki = "3059301306072a8648ce3d020106082a8648ce3d030107034200046b17d1f2e12c4247f8bce6e563a440f2\
                 77037d812deb33a0f4a13945d898c2964fe342e2fe1a7f9b8ee7eb4a7c0f9e162bce33576b315ececbb640\
                 6837bf51f5";
     PublicKey::from_spki_der(&unhex(spki)).unwrap()
 }
 
-pub(crate) fn commands() -> Vec<(&'static str, Command)> {
+pub(super) fn commands() -> Vec<(&'static str, Command)> {
     let by = operator();
     let genesis = Genesis {
         cluster: "prod".parse().unwrap(),
@@ -93,11 +96,11 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
     ]
 }
 
-pub(crate) fn sans() -> Vec<San> {
+pub(super) fn sans() -> Vec<San> {
     ["web-1.internal", "10.0.0.7", "::1"].map(|san| san.parse().unwrap()).to_vec()
 }
 
-pub(crate) fn replies() -> Vec<Reply> {
+pub(super) fn replies() -> Vec<Reply> {
     let issued = Issued { node: worker("web-1"), cert: cert(), der: b"leaf".to_vec(), existing: false };
     vec![
         Reply::Initialised { epoch: Epoch { generation: 7, revision: 1 } },
@@ -116,7 +119,7 @@ pub(crate) fn replies() -> Vec<Reply> {
     ]
 }
 
-pub(crate) fn refusals() -> Vec<Refusal> {
+pub(super) fn refusals() -> Vec<Refusal> {
     let (node, reason) = (worker("web-1"), Reason::Superseded);
     let bars = [
         RenewalDenied::NodeRevoked { at: AT, reason },
@@ -168,7 +171,7 @@ pub(crate) fn refusals() -> Vec<Refusal> {
     refusals
 }
 
-pub(crate) fn node_record() -> NodeRecord {
+pub(super) fn node_record() -> NodeRecord {
     NodeRecord {
         identity: worker("web-1"),
         grant: Grant::None,
@@ -183,7 +186,7 @@ pub(crate) fn node_record() -> NodeRecord {
     }
 }
 
-pub(crate) fn cert_record() -> CertRecord {
+pub(super) fn cert_record() -> CertRecord {
     CertRecord {
         cert: cert(),
         node: worker("web-1"),
@@ -197,7 +200,7 @@ pub(crate) fn cert_record() -> CertRecord {
     }
 }
 
-pub(crate) fn token_record() -> TokenRecord {
+pub(super) fn token_record() -> TokenRecord {
     TokenRecord {
         token: token_id(),
         secret_hash: digest(1),
@@ -216,7 +219,7 @@ pub(crate) fn token_record() -> TokenRecord {
     }
 }
 
-pub(crate) fn events() -> Vec<Event> {
+pub(super) fn events() -> Vec<Event> {
     let (node, reason) = (worker("web-1"), Reason::Unspecified);
     vec![
         Event::Initialised { cluster: "prod".parse().unwrap(), root: digest(2) },
@@ -236,7 +239,7 @@ pub(crate) fn events() -> Vec<Event> {
     ]
 }
 
-pub(crate) fn manager_record() -> ManagerRecord {
+pub(super) fn manager_record() -> ManagerRecord {
     ManagerRecord {
         member: 2,
         node: manager("m2"),
@@ -248,7 +251,7 @@ pub(crate) fn manager_record() -> ManagerRecord {
     }
 }
 
-pub(crate) fn delta() -> Delta {
+pub(super) fn delta() -> Delta {
     let revocation = Revocation { cert: cert(), at: AT, reason: Reason::PrivilegeWithdrawn, not_after: AT };
     let changes = vec![
         Change::Revoked(revocation),

@@ -1,12 +1,14 @@
 //! Golden bytes of the values for features.
 
+use certus_subjects::audit::{AuditRecord, Event};
+use certus_subjects::cluster::FeaturesInUse;
+use certus_subjects::decision::{Refusal, Reply};
+use certus_subjects::format::Document;
+use certus_subjects::managers::RegisterManager;
+
 use super::examples::{AT, digest};
 use super::hex;
-use crate::command::{Command, RegisterManager, Reply};
-use crate::format::Document;
-use crate::record::meta::FeaturesInUse;
-use crate::record::{AuditRecord, Event};
-use crate::refusal::Refusal;
+use crate::command::Command;
 use crate::tests::manager;
 
 const GOLDEN: &str = include_str!("../../../tests/golden/features.hex");
@@ -54,7 +56,7 @@ fn the_encodings_have_not_changed() {
 
 #[test]
 fn each_feature_after_the_baseline_has_its_version_of_the_row() {
-    use crate::format::Document;
+    use Document;
     let version =
         |features| FeaturesInUse { names: certus_pki::Features::own_names()[..features].to_vec() }.version();
     assert_eq!([2, 27, 28].map(version), [1, 2, 3]);

@@ -1,14 +1,16 @@
 //! Golden bytes of the values for restores and recoveries, and of internal rows.
 
 use certus_pki::{CertId, Epoch, Lifetime, Reason, Revocation};
+use certus_subjects::audit::{AuditRecord, Event};
+use certus_subjects::cluster::{AuditHead, ClusterConstants, Counters};
+use certus_subjects::decision::{Refusal, RenewalDenied, Reply};
+use certus_subjects::format::Document;
+use certus_subjects::nodes::{CertRecord, IssueReason};
+use certus_subjects::settings::Settings;
 
 use super::examples::{AT, cert, cert_record, digest};
 use super::hex;
-use crate::command::{Command, Reply, Settings, UnrecordedCert};
-use crate::format::Document;
-use crate::record::meta::{AuditHead, ClusterConstants, Counters};
-use crate::record::{AuditRecord, CertRecord, Event, IssueReason};
-use crate::refusal::{Refusal, RenewalDenied};
+use crate::command::{Command, UnrecordedCert};
 use crate::tests::{operator, worker};
 
 const GOLDEN: &str = include_str!("../../../tests/golden/generation.hex");

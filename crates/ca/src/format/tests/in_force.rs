@@ -1,10 +1,11 @@
 //! Golden bytes of the values of the feature `programs-in-force`.
 
 use certus_pki::Sha256;
+use certus_subjects::audit::{Event, LifeCycleEvent};
 
-use super::rotation::{audit, checked};
-use crate::command::{Command, LifeCycleCommand};
-use crate::record::{Event, LifeCycleEvent};
+use super::rotation::{self, checked};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{operator, worker};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/in-force.hex");
@@ -12,7 +13,7 @@ const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/in-force
 #[test]
 fn the_encodings_have_not_changed() {
     let root = Sha256::of(b"root");
-    let event = |event| audit(Event::LifeCycle(event));
+    let event = |event| rotation::audit(Event::LifeCycle(event));
     let workers = vec![worker("db-1")];
     let today = [
         checked("hold", &Command::from(LifeCycleCommand::HoldRoot { root, is_held: true, by: operator() })),

@@ -1,15 +1,22 @@
 //! Golden bytes of the values of the feature `journal`.
 
 use certus_pki::{CertId, Epoch, Grant, IssuerRef, Lifetime, Reason, Revocation, Serial, Sha256, TokenId};
-
-use super::rotation::{audit, checked};
-use crate::command::{Command, LifeCycleCommand};
-use crate::record::{
-    AccountId, Admission, Allowance, BlockTarget, CertOrigin, Event, Hold, JournalEntry, JournalHead,
-    JournalRow, LifeCycleEvent, Receipt, Remainder, Report, Restore, Terms, TokenSubject, Withdrawal,
-    Witness,
+use certus_subjects::apps::AccountId;
+use certus_subjects::audit::{Event, LifeCycleEvent};
+use certus_subjects::blocks::BlockTarget;
+use certus_subjects::decision::{Refusal, RuleRefusal};
+use certus_subjects::issuers::IssuerCert;
+use certus_subjects::journal::{
+    Allowance, CertOrigin, Hold, JournalEntry, JournalHead, JournalRow, LastCommitted, Receipt, Remainder,
+    Report, Restore, RevokedHolders, Withdrawal, Witness,
 };
-use crate::refusal::{Refusal, RuleRefusal};
+use certus_subjects::rules::{Admission, TokenSubject};
+use certus_subjects::tokens::Terms;
+
+use super::examples::token_record;
+use super::rotation::{self, checked};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{START, id, manager, operator, worker};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/journal.hex");
@@ -17,7 +24,7 @@ const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/journal.
 #[test]
 fn the_encodings_have_not_changed() {
     let command = |name, command| checked(name, &Command::LifeCycle(command));
-    let event = |name, event| checked(name, &audit(Event::LifeCycle(event)));
+    let event = |name, event| checked(name, &rotation::audit(Event::LifeCycle(event)));
     let (epoch, hash, token) =
         (Epoch { generation: 1, revision: 2 }, Sha256::of(b"a"), TokenId::from_bytes([3; 6]));
     let entry = |withdrawal| JournalEntry { epoch, at: START, withdrawal };
@@ -106,7 +113,7 @@ fn the_encodings_have_not_changed() {
             Withdrawal::Signed {
                 issuer: hash,
                 owner: hash,
-                certs: vec![crate::IssuerCert {
+                certs: vec![IssuerCert {
                     root_id: vec![1, 2],
                     serial: Serial::from_random([7; 16]),
                     not_after: START,
@@ -169,18 +176,18 @@ fn the_encodings_have_not_changed() {
         checked("origin", &Refusal::Rule(RuleRefusal::OriginUnknown { node: node() })),
         command("mark", LifeCycleCommand::MarkUnconfirmed { after: 7, since: START, by: by() }),
         event("marked", LifeCycleEvent::DataUnconfirmed { after: 7, since: START }),
-        checked("committed", &crate::record::LastCommitted { epoch: keys().epoch }),
+        checked("committed", &LastCommitted { epoch: keys().epoch }),
         withdrawal(
             "holders",
             Withdrawal::Holders {
-                token: Box::new(super::examples::token_record()),
+                token: Box::new(token_record()),
                 reason: Reason::KeyCompromise,
                 by: operator(),
             },
         ),
         checked(
             "revoked-holders",
-            &crate::record::RevokedHolders { reason: Reason::KeyCompromise, by: operator(), at: START },
+            &RevokedHolders { reason: Reason::KeyCompromise, by: operator(), at: START },
         ),
         checked("holders-revoked", &Refusal::Rule(RuleRefusal::HoldersRevoked { node: node(), token })),
     ]

@@ -1,18 +1,24 @@
 //! Golden bytes of the values of the feature `life-cycle`.
 
 use certus_pki::{Grant, IssuerRef, KeyType, Lifetime, Reason, Revocation, Role};
+use certus_subjects::apps::{AccountId, AuthorizationId, AuthorizationOutcome, OrderId, ServiceProfile};
+use certus_subjects::audit::{Event, LifeCycleEvent, ServiceEvent};
+use certus_subjects::cluster::{LifeCycleState, Since};
+use certus_subjects::decision::{Refusal, Reply, ServiceRefusal};
+use certus_subjects::issuers::{IssuerCert, IssuerEnd};
+use certus_subjects::managers::Compromise;
+use certus_subjects::roots::ChainRoot;
+use certus_subjects::tokens::{Origin, Selection, Terms};
 
 use super::examples::{AT, cert, commands, digest, sans, token_id};
-use super::rotation::{audit, checked};
-use crate::command::{Command, LifeCycleCommand, Reply, ServiceCommand};
-use crate::record::{
-    AccountId, AuthorizationId, AuthorizationOutcome, ChainRoot, Compromise, Event, IssuerCert, IssuerEnd,
-    LifeCycleEvent, LifeCycleState, OrderId, Origin, Selection, ServiceEvent, ServiceProfile, Since, Terms,
-};
-use crate::refusal::{Refusal, ServiceRefusal};
-use crate::tests::{operator, settings};
+use super::rotation::{self, checked};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::command::service::ServiceCommand;
+use crate::tests::{self, operator};
 
 const GOLDEN: &str = include_str!("../../../tests/golden/life-cycle.hex");
+
 const DAY: Lifetime = Lifetime::from_days(1);
 
 fn account() -> AccountId {
@@ -39,7 +45,7 @@ fn life_cycle_commands() -> Vec<LifeCycleCommand> {
         Readmit(create),
         SetTerms { token: token_id(), terms: terms(), names: sans(), by: by() },
         SetSettings {
-            settings: settings(),
+            settings: tests::settings(),
             operator_lifetime: Some(DAY),
             key_type: Some(KeyType::Rsa(3072)),
             by: by(),
@@ -103,7 +109,7 @@ fn authorizations() -> Vec<String> {
     };
     vec![
         checked("command", &Command::Service(command)),
-        checked("audit", &audit(Event::Service(event))),
+        checked("audit", &rotation::audit(Event::Service(event))),
         checked("authorization", &id),
         checked("outcome", &AuthorizationOutcome::Proven { challenge: challenge(), until: AT }),
     ]
@@ -113,7 +119,8 @@ fn authorizations() -> Vec<String> {
 fn the_encodings_have_not_changed() {
     let commands =
         life_cycle_commands().into_iter().map(|command| checked("command", &Command::from(command)));
-    let events = events().into_iter().map(|event| checked("audit", &audit(Event::LifeCycle(event))));
+    let events =
+        events().into_iter().map(|event| checked("audit", &rotation::audit(Event::LifeCycle(event))));
     let (key_type, salts) = (Some(KeyType::Ed25519), vec![digest(3)]);
     let profiles =
         ServiceRefusal::ProfileNotPermitted { profile: ServiceProfile::Mutual, permitted: terms().profiles };

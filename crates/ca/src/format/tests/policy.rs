@@ -1,11 +1,14 @@
 //! Golden bytes of the values for policies, the public address and grants.
 
 use certus_pki::{CertId, Grant, Lifetime, Serial};
+use certus_subjects::audit::Event;
+use certus_subjects::cluster::PublicUrls;
+use certus_subjects::decision::Reply;
+use certus_subjects::settings::Policy;
 
 use super::examples::{AT, digest};
-use super::rotation::{audit, checked};
-use crate::command::{Command, Reply};
-use crate::record::{Event, Policy, PublicUrls};
+use super::rotation::{self, checked};
+use crate::command::Command;
 use crate::tests::operator;
 
 const GOLDEN: &str = include_str!("../../../tests/golden/policy.hex");
@@ -26,10 +29,13 @@ fn the_encodings_have_not_changed() {
         checked("policy-changed", &Reply::PolicyChanged),
         checked("policy", &policy),
         checked("public-urls", &urls),
-        checked("audit-renewed-after-expiry", &audit(late)),
-        checked("audit-policy-changed", &audit(Event::PolicyChanged { recover_within, forget_after })),
-        checked("audit-public-url-changed", &audit(Event::PublicUrlChanged { url })),
-        checked("audit-grant-changed", &audit(Event::GrantChanged { node, grant })),
+        checked("audit-renewed-after-expiry", &rotation::audit(late)),
+        checked(
+            "audit-policy-changed",
+            &rotation::audit(Event::PolicyChanged { recover_within, forget_after }),
+        ),
+        checked("audit-public-url-changed", &rotation::audit(Event::PublicUrlChanged { url })),
+        checked("audit-grant-changed", &rotation::audit(Event::GrantChanged { node, grant })),
     ]
     .concat();
     assert!(today == GOLDEN, "policy.hex would now be:\n{today}");

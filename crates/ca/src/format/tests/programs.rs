@@ -1,17 +1,16 @@
 //! Golden bytes of the values of the feature `other-programs`.
 
 use certus_pki::{Lifetime, NodeId, San};
+use certus_subjects::apps::{DayCount, ServiceHolder, ServiceProfile, ServiceRequest, WorkloadRule};
+use certus_subjects::audit::{Event, LifeCycleEvent, ServiceEvent};
+use certus_subjects::decision::{Refusal, Reply, ServiceRefusal, ServiceReply};
+use certus_subjects::tokens::{CreateServiceToken, IpRange, Terms, TokenOptions};
 
 use super::examples::{AT, cert, public_key, token_id};
-use super::rotation::{audit, checked};
-use crate::command::{
-    Command, CreateServiceToken, LifeCycleCommand, Reply, ServiceCommand, ServiceReply, ServiceRequest,
-};
-use crate::record::{
-    DayCount, Event, IpRange, LifeCycleEvent, ServiceEvent, ServiceHolder, ServiceProfile, Terms,
-    TokenOptions, WorkloadRule,
-};
-use crate::refusal::{Refusal, ServiceRefusal};
+use super::rotation::{self, checked};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::command::service::ServiceCommand;
 use crate::tests::{id, manager, operator, worker};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/programs.hex");
@@ -142,7 +141,7 @@ fn the_encodings_have_not_changed() {
     let mut today: String = commands().into_iter().map(|(name, command)| checked(name, &command)).collect();
     today += &checked("reply", &Reply::Service(ServiceReply::RulesChanged { revision: 118 }));
     today.extend(refusals().into_iter().map(|refusal| checked("refusal", &Refusal::Service(refusal))));
-    today.extend(events().into_iter().map(|event| checked("audit", &audit(event))));
+    today.extend(events().into_iter().map(|event| checked("audit", &rotation::audit(event))));
     today += &checked("workload-rule", &rule);
     today += &checked("day-count", &DayCount { from: AT, count: 5 });
     today += &checked("token-options", &options());

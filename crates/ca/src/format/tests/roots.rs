@@ -1,12 +1,14 @@
 //! Golden bytes of the values for the offline root, and the hints of its refusals.
 
 use certus_pki::{Explain, Sha256};
+use certus_subjects::audit::{AuditRecord, Event};
+use certus_subjects::decision::{Refusal, Reply};
+use certus_subjects::format::Document;
+use certus_subjects::roots::RootRecord;
 
 use super::examples::{AT, digest};
-use super::{Document, hex};
-use crate::command::{Command, Reply};
-use crate::record::{AuditRecord, Event, RootRecord};
-use crate::refusal::Refusal;
+use super::hex;
+use crate::command::Command;
 use crate::tests::{identity, operator};
 
 const ROOTS: &str = include_str!("../../../tests/golden/roots.hex");

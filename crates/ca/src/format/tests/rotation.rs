@@ -1,12 +1,14 @@
 //! Golden bytes of the values for replacing the root.
 
 use certus_pki::{Change, Delta, Epoch, TrustedRoots};
+use certus_subjects::audit::{AuditRecord, Event};
+use certus_subjects::decision::{Refusal, Reply};
+use certus_subjects::format::Document;
+use certus_subjects::roots::{RootRotation, RotateRoot};
 
 use super::examples::{AT, digest};
-use super::{Document, hex};
-use crate::command::{Command, Reply, RotateRoot};
-use crate::record::{AuditRecord, Event, RootRotation};
-use crate::refusal::Refusal;
+use super::hex;
+use crate::command::Command;
 use crate::tests::operator;
 
 const GOLDEN: &str = include_str!("../../../tests/golden/rotation.hex");

@@ -1,14 +1,19 @@
 //! Golden bytes of the values of admission rules.
 
 use certus_pki::{Grant, Lifetime, Role};
+use certus_subjects::audit::{Event, LifeCycleEvent};
+use certus_subjects::blocks::LostId;
+use certus_subjects::decision::{Refusal, RuleRefusal};
+use certus_subjects::journal::{JournalEntry, Withdrawal};
+use certus_subjects::rules::{
+    Admission, AdmissionRule, Condition, Login, RuleRecord, RuleRequest, TokenSubject, UsedToken,
+};
+use certus_subjects::tokens::CreateToken;
 
 use super::examples::{AT, cert, digest, public_key, sans};
-use super::rotation::{audit, checked};
-use crate::command::{Command, LifeCycleCommand, RuleRequest};
-use crate::record::{
-    Admission, AdmissionRule, Event, LifeCycleEvent, Login, RuleRecord, TokenSubject, UsedToken,
-};
-use crate::refusal::{Refusal, RuleRefusal};
+use super::rotation::{self, checked};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{id, manager, operator, worker};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/rules.hex");
@@ -26,7 +31,7 @@ fn rule() -> AdmissionRule {
             redirects: Vec::new(),
             has_all_user_names: false,
         }),
-        claims: vec![crate::Condition::new("groups", "ops")],
+        claims: vec![Condition::new("groups", "ops")],
         token_lifetime_max: Lifetime::from_hours(25),
         role: Role::Client,
         grant: Grant::Operate,
@@ -39,7 +44,7 @@ fn rule() -> AdmissionRule {
 #[test]
 fn the_encodings_have_not_changed() {
     let command = |name, command: LifeCycleCommand| checked(name, &Command::from(command));
-    let event = |name, event| checked(name, &audit(Event::LifeCycle(event)));
+    let event = |name, event| checked(name, &rotation::audit(Event::LifeCycle(event)));
     let refusal = |name, refusal: RuleRefusal| checked(name, &Refusal::from(refusal));
     let subject = || TokenSubject { issuer: "issuer".into(), sub: "sub".into() };
     let node = || worker("web-1");
@@ -68,7 +73,7 @@ fn the_encodings_have_not_changed() {
     with_options.rule.login.as_mut().unwrap().redirects.push("http://localhost".into());
     let mut with_user_names = record.clone();
     with_user_names.rule.login.as_mut().unwrap().has_all_user_names = true;
-    let create = crate::CreateToken {
+    let create = CreateToken {
         secret_hash: digest(1),
         root: digest(2),
         role: Role::Worker,
@@ -108,13 +113,13 @@ fn the_encodings_have_not_changed() {
         ),
         checked("handed-over-to", &subject()),
         event("audit-handed-over", LifeCycleEvent::HandedOver { node: node(), subject: subject() }),
-        checked("lost-id", &crate::record::LostId { node: node(), subject: subject() }),
+        checked("lost-id", &LostId { node: node(), subject: subject() }),
         checked(
             "lost-id-entry",
-            &crate::JournalEntry {
+            &JournalEntry {
                 epoch: certus_pki::Epoch { generation: 1, revision: 2 },
                 at: AT,
-                withdrawal: crate::Withdrawal::Id { node: node(), subject: subject(), is_lost: true },
+                withdrawal: Withdrawal::Id { node: node(), subject: subject(), is_lost: true },
             },
         ),
         checked("rule-all-user-names", &with_user_names),

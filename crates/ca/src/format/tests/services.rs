@@ -1,18 +1,19 @@
 //! Golden bytes of the values about services.
 
 use certus_pki::{Lifetime, Reason, San};
+use certus_subjects::apps::{
+    AccountChange, AccountId, FailedProof, NameProof, OrderId, ProofOutcome, ServiceAccount, ServiceCert,
+    ServiceHolder, ServiceProfile, ServiceRequest,
+};
+use certus_subjects::audit::{Event, ServiceEvent};
+use certus_subjects::decision::{Refusal, Reply, ServiceRefusal, ServiceReply};
+use certus_subjects::issuers::ServiceIssuer;
+use certus_subjects::tokens::{CreateServiceToken, ServiceToken};
 
 use super::examples::{AT, cert, digest, public_key, token_id};
-use super::rotation::{audit, checked};
-use crate::command::{
-    AccountChange, Command, CreateServiceToken, ProofOutcome, Reply, ServiceCommand, ServiceReply,
-    ServiceRequest,
-};
-use crate::record::{
-    AccountId, Event, FailedProof, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceEvent,
-    ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
-};
-use crate::refusal::{Refusal, ServiceRefusal};
+use super::rotation::{self, checked};
+use crate::command::Command;
+use crate::command::service::ServiceCommand;
 use crate::tests::{manager, operator};
 
 const GOLDEN: &str = include_str!("../../../tests/golden/services.hex");
@@ -189,7 +190,7 @@ fn the_encodings_have_not_changed() {
         commands().into_iter().map(|(name, command)| checked(name, &Command::Service(command))).collect();
     today.extend(replies().into_iter().map(|reply| checked("reply", &Reply::Service(reply))));
     today.extend(refusals().into_iter().map(|refusal| checked("refusal", &Refusal::Service(refusal))));
-    today.extend(events().into_iter().map(|event| checked("audit", &audit(Event::Service(event)))));
+    today.extend(events().into_iter().map(|event| checked("audit", &rotation::audit(Event::Service(event)))));
     today += &records();
     assert!(today == GOLDEN, "services.hex would now be:\n{today}");
 }

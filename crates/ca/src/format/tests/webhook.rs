@@ -1,9 +1,12 @@
 //! Golden bytes of the values of the feature `reports`.
 
+use certus_subjects::audit::{Event, LifeCycleEvent};
+use certus_subjects::settings::Webhook;
+
 use super::examples::AT;
-use super::rotation::{audit, checked};
-use crate::command::{Command, LifeCycleCommand};
-use crate::record::{Event, LifeCycleEvent, Webhook};
+use super::rotation::{self, checked};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::operator;
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/webhook.hex");
@@ -14,7 +17,7 @@ fn the_encodings_have_not_changed() {
     let today = [
         checked("set", &command(Some(b"sealed".to_vec()))),
         checked("remove", &command(None)),
-        checked("audit", &audit(Event::LifeCycle(LifeCycleEvent::WebhookChanged { is_set: true }))),
+        checked("audit", &rotation::audit(Event::LifeCycle(LifeCycleEvent::WebhookChanged { is_set: true }))),
         checked("webhook", &Webhook { sealed: b"sealed".to_vec(), set_at: AT, by: operator() }),
     ]
     .concat();

@@ -1,15 +1,18 @@
 //! Golden bytes of the values of the feature `withdrawals`.
 
 use certus_pki::Reason;
+use certus_subjects::audit::{Event, LifeCycleEvent};
+use certus_subjects::blocks::{Absence, Absences, AddressClaims, Addresses, Block, BlockTarget, NameSource};
+use certus_subjects::decision::{Refusal, RuleRefusal};
+use certus_subjects::issuers::SharedKey;
+use certus_subjects::journal::{JournalEntry, Withdrawal};
+use certus_subjects::rules::{LoginClient, TokenSubject};
+use certus_subjects::suspensions::{Incident, Suspendable, Suspension};
 
-use super::rotation::{audit, checked};
-use crate::AddressClaims;
-use crate::command::{Command, LifeCycleCommand};
-use crate::record::{
-    Absence, Absences, Addresses, Block, BlockTarget, Event, Incident, LifeCycleEvent, LoginClient,
-    NameSource, Suspendable, Suspension, TokenSubject,
-};
-use crate::refusal::{Refusal, RuleRefusal};
+use super::examples::cert_record;
+use super::rotation::{self, checked};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{START, operator, worker};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/withdrawals.hex");
@@ -17,7 +20,7 @@ const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/withdraw
 #[test]
 fn the_encodings_have_not_changed() {
     let command = |name, command| checked(name, &Command::LifeCycle(command));
-    let event = |name, event| checked(name, &audit(Event::LifeCycle(event)));
+    let event = |name, event| checked(name, &rotation::audit(Event::LifeCycle(event)));
     let refusal = |name, refusal| checked(name, &Refusal::Rule(refusal));
     let subject = || TokenSubject { issuer: "https://login.example.org".into(), sub: "ann".into() };
     let (id, address) = (|| BlockTarget::Id(worker("db-1")), || BlockTarget::address("ann@example.org"));
@@ -43,7 +46,7 @@ fn the_encodings_have_not_changed() {
     let client = || LoginClient { issuer: subject().issuer, id: "certus".into(), scopes: texts() };
     let source = || NameSource { client: client(), claims: AddressClaims::UPN, is_presumed: true };
     let absence = || Absence { client: client(), claims: AddressClaims::UPN };
-    let withdrawal = crate::Withdrawal::UserNames { source: source() };
+    let withdrawal = Withdrawal::UserNames { source: source() };
     let today = [
         checked("block-row", &block),
         checked("addresses-row", &Addresses { subject: subject(), all: texts() }),
@@ -112,7 +115,7 @@ fn the_encodings_have_not_changed() {
         checked("absences-row", &Absences { subject: subject(), all: vec![absence()] }),
         checked(
             "name-source-entry",
-            &crate::JournalEntry { epoch: certus_pki::Epoch::default(), at: START, withdrawal },
+            &JournalEntry { epoch: certus_pki::Epoch::default(), at: START, withdrawal },
         ),
         command("name-source", LifeCycleCommand::RecordNameSource { source: source(), by: operator() }),
         event("name-source-recorded", LifeCycleEvent::NameSourceRecorded { source: source() }),
@@ -120,7 +123,7 @@ fn the_encodings_have_not_changed() {
             "confirm-renewal",
             LifeCycleCommand::ConfirmRenewal {
                 node: worker("db-1"),
-                cert: super::examples::cert_record().cert,
+                cert: cert_record().cert,
                 by: operator(),
             },
         ),
@@ -138,7 +141,7 @@ fn the_encodings_have_not_changed() {
             LifeCycleCommand::DistrustIssuer { issuer: certus_pki::Sha256::of(b"issuer"), by: operator() },
         ),
         event("key-shared", LifeCycleEvent::IssuerKeyShared { issuer: certus_pki::Sha256::of(b"issuer") }),
-        checked("shared-key-row", &crate::record::SharedKey { sealed: b"sealed".to_vec() }),
+        checked("shared-key-row", &SharedKey { sealed: b"sealed".to_vec() }),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "withdrawals.hex would now be:\n{today}");

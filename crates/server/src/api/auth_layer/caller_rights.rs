@@ -212,7 +212,7 @@ fn caller_rights(
     if distrusted && manager && certus_ca::issuer(view, issuer)?.is_some_and(|known| known.not_after >= now) {
         return Ok(Err(foreign_issuer(&identity, peer)));
     }
-    if record.is_none() && certus_ca::cluster(view)?.is_none() {
+    if record.is_none() && certus_ca::cluster_state(view)?.is_none() {
         // This manager has just joined and its state is empty. It accepts Raft messages from every manager
         // whose certificate its own bundle accepts; TLS has checked that.
         let grant = manager.then_some(Grant::None);

@@ -15,7 +15,7 @@ impl Cluster {
     pub(super) fn blocks(&self, request: &v1::ListRequest) -> Result<v1::BlockList, Status> {
         let (after, limit) = page_of(&request.after, request.limit);
         let read = self.context.state.scan(|view| {
-            let page = certus_ca::blocks(view, after.as_ref(), limit)?;
+            let page = certus_ca::list_blocks(view, after.as_ref(), limit)?;
             let addresses = certus_ca::unmatched_addresses(view)?;
             let blocks = page.items.into_iter().map(|block| {
                 let unmatched = matches!(&block.target, BlockTarget::Address(own) if addresses.contains(own));

@@ -78,7 +78,7 @@ pub(super) fn read(
             manager.map_or_else(|| issuer.key_hash.short(), |one| one.id.to_string())
         });
     }
-    for root in certus_ca::roots(view)?.iter().filter(|root| root.active) {
+    for root in certus_ca::all_roots(view)?.iter().filter(|root| root.active) {
         if let Ok(certificate) = Certificate::from_der(&root.der) {
             add("root", certificate.not_after, &|| root.key_hash.short());
         }

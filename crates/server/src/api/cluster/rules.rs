@@ -90,7 +90,7 @@ impl Cluster {
                 }
             }
             let user_names = (certus_ca::name_sources(view)?, certus_ca::required_claims(view)?);
-            Ok((certus_ca::cluster(view)?, certus_ca::admission_rules(view)?, admitted, user_names))
+            Ok((certus_ca::cluster_state(view)?, certus_ca::admission_rules(view)?, admitted, user_names))
         });
         let (cluster, records, admitted, (sources, required)) = read?;
         let listed = context.admission.candidates_of(records.clone()).into_iter().map(|candidate| {
@@ -230,7 +230,7 @@ impl Cluster {
         let read = self
             .context
             .state
-            .read(|view| Ok(certus_ca::admission(view, node)?.zip(certus_ca::cluster(view)?)));
+            .read(|view| Ok(certus_ca::admission(view, node)?.zip(certus_ca::cluster_state(view)?)));
         let Some((admission, cluster)) = read? else { return Ok(None) };
         let candidates = self.context.admission.candidates()?;
         let account = admission.subject.sub.split(':').skip(2);

@@ -165,7 +165,7 @@ impl Cluster {
     fn signing_issuers(&self) -> Result<(ClusterState, Vec<IssuerView>), Status> {
         let state = &self.context.state;
         let (cluster, mut issuers) =
-            state.read(|view| Ok((certus_ca::cluster(view)?, certus_ca::all_issuers(view, state.now())?)))?;
+            state.read(|view| Ok((certus_ca::cluster_state(view)?, certus_ca::all_issuers(view, state.now())?)))?;
         issuers.retain(|issuer| issuer.state == IssuerState::Signing);
         Ok((cluster.ok_or_else(|| refuse(not_initialised()))?, issuers))
     }

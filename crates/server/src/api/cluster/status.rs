@@ -36,8 +36,8 @@ impl Cluster {
         let now = context.state.now();
         let read = context.state.scan(|view| {
             Ok((
-                certus_ca::cluster(view)?,
-                certus_ca::roots(view)?,
+                certus_ca::cluster_state(view)?,
+                certus_ca::all_roots(view)?,
                 (certus_ca::root_rotation(view)?, certus_ca::adopted_ca(view)?, certus_ca::policy(view)?),
                 certus_ca::all_issuers(view, now)?,
                 Forecast::read(view, now)?,

@@ -108,7 +108,7 @@ pub(in crate::api) async fn take_back_from_refused(
     let restored = read(context, |view| {
         let restore = journal::last_restore(view)?.filter(|restore| !restore.is_drill);
         let restore = restore.filter(|restore| reached.generation < restore.generation);
-        Ok(restore.zip(certus_ca::cluster(view)?))
+        Ok(restore.zip(certus_ca::cluster_state(view)?))
     })?;
     let (Some((restore, cluster)), Ok(node)) = (restored, request.node.parse::<SpiffeId>()) else {
         return Ok(v1::ReturnJournalReply::default());

@@ -162,7 +162,7 @@ fn may_be_stolen(
 /// Returns the commands that distrust the issuers of these managers before any node learns of the new
 /// generation.
 fn distrust(state: &ReplicatedState, ids: &[NodeId], by: &SpiffeId) -> Result<Vec<Command>, BackupError> {
-    let mut others = state.read(|view| certus_ca::managers(view)).map_err(BackupError::StateError)?;
+    let mut others = state.read(|view| certus_ca::all_managers(view)).map_err(BackupError::StateError)?;
     others.retain(|manager| manager.node != *by);
     if let Some(id) = ids.iter().find(|id| others.iter().all(|manager| manager.node.id != **id)) {
         let known = others.into_iter().map(|manager| manager.node.id).collect();
@@ -239,7 +239,7 @@ async fn certificate(
 }
 
 fn other_managers(state: &ReplicatedState, by: &SpiffeId) -> Result<Vec<SpiffeId>, BackupError> {
-    let managers = state.read(|view| certus_ca::managers(view)).map_err(BackupError::StateError)?;
+    let managers = state.read(|view| certus_ca::all_managers(view)).map_err(BackupError::StateError)?;
     let others = managers.into_iter().filter(|manager| manager.removed_at.is_none() && manager.node != *by);
     Ok(others.map(|manager| manager.node).collect())
 }

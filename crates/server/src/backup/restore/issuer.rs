@@ -44,7 +44,7 @@ async fn issuer(
     is_dry_run: bool,
 ) -> Result<(IssuingKey, bool), NewIssuerError> {
     let state_error = BackupError::StateError;
-    let read = state.read(|view| Ok((certus_ca::cluster(view)?, certus_ca::all_issuers(view, state.now())?)));
+    let read = state.read(|view| Ok((certus_ca::cluster_state(view)?, certus_ca::all_issuers(view, state.now())?)));
     let (cluster, mut valid) = read.map_err(state_error)?;
     let cluster = cluster.ok_or(state_error(StateError::Mismatched { request: "restore" }))?;
     let cluster_key = manager_dir.cluster_key().map_err(BackupError::Keys)?;

@@ -126,7 +126,7 @@ impl Admission {
         access_token: &str,
         scopes: Scopes,
     ) -> Option<Vec<u8>> {
-        let cluster = self.state.read(|view| certus_ca::cluster(view)).ok()??;
+        let cluster = self.state.read(|view| certus_ca::cluster_state(view)).ok()??;
         let hashes = [client.issuer.as_str(), &client.id, &client.scopes.join(" "), id_token, access_token]
             .map(|text| *Sha256::of(text.as_bytes()).as_bytes());
         let key = self.dir.cluster_key().ok()?;

@@ -25,7 +25,7 @@ async fn token(data_dir: &Path) -> certus_pki::TokenId {
     let storage = Storage::in_directory(&ManagerDir::of(data_dir).store()).unwrap();
     let replica = Replica::<CaMachine>::open(storage, Arc::new(|| system_clock()().secs())).await.unwrap();
     let state = ReplicatedState::alone(replica, system_clock());
-    let root = state.read(|view| certus_ca::roots(view)).unwrap()[0].key_hash;
+    let root = state.read(|view| certus_ca::all_roots(view)).unwrap()[0].key_hash;
     let token = JoinToken::new([7; JoinToken::HALF], &root);
     let create = CreateToken {
         secret_hash: token.secret_hash(),
@@ -72,7 +72,7 @@ async fn i5_the_last_of_three_managers_continues_the_cluster_with_its_state() {
     let view = storage.view().unwrap();
     let kept = certus_ca::token(&view, &token).unwrap().unwrap();
     assert!(kept.is_live(system_clock()()), "tokens stay valid");
-    let audits = certus_ca::audit(&view, None, 100).unwrap().items;
+    let audits = certus_ca::list_audit(&view, None, 100).unwrap().items;
     assert!(audits.iter().any(|record| matches!(record.event, certus_ca::Event::Recovered { .. })));
     drop((view, storage));
     let again = super::preview(&data_dir).err().unwrap().explain();

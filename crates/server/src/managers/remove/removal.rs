@@ -332,7 +332,7 @@ impl Removal {
     /// none if `node` is a manager.
     async fn distrust_removed(&self, node: &SpiffeId, by: &SpiffeId) -> Result<Option<Removed>, StateError> {
         let state = &self.managers.state;
-        let read = state.read(|view| Ok((certus_ca::node(view, node)?, certus_ca::managers(view)?)));
+        let read = state.read(|view| Ok((certus_ca::node(view, node)?, certus_ca::all_managers(view)?)));
         let (record, managers) = read?;
         let Some(NodeState::Revoked { at: since, reason }) = record.map(|record| record.state) else {
             return Ok(None);

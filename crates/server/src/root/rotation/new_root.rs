@@ -22,7 +22,7 @@ impl RootRotator {
         former: &SigningRoot,
         request: &v1::RotateRootRequest,
     ) -> Result<NewRoot, Diagnostic> {
-        let roots = self.managers.state.read(|view| certus_ca::roots(view))?;
+        let roots = self.managers.state.read(|view| certus_ca::all_roots(view))?;
         self.managers.state.check_clock()?;
         let validity = self.validity_after(former)?;
         let plan = CaPlan::root(cluster, validity);
@@ -53,7 +53,7 @@ impl RootRotator {
     fn validity_after(&self, former: &SigningRoot) -> Result<Validity, Diagnostic> {
         let state = &self.managers.state;
         let from_now = Validity::starting(state.now(), ROOT_LIFETIME);
-        let cluster = state.read(|view| certus_ca::cluster(view))?;
+        let cluster = state.read(|view| certus_ca::cluster_state(view))?;
         let Some(cluster) = cluster else { return Ok(from_now) };
         // The former root cross-signs it for the same time.
         let former = Certificate::from_der(&former.der)?;

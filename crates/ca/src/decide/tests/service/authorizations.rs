@@ -1,7 +1,15 @@
 //! Tests of the feature `life-cycle` for ACME clients: outcomes of authorizations, common names, issuers.
 
-use super::*;
-use crate::{AuthorizationId, AuthorizationOutcome, authorization, service_successor};
+use certus_pki::{Certificate, Feature, Lifetime, Signer, Subject, Validity, defaults};
+use certus_subjects::apps::{
+    AccountId, AuthorizationId, AuthorizationOutcome, ServiceHolder, ServiceRequest, authorization,
+    service_successor,
+};
+use certus_subjects::decision::Refusal;
+
+use super::{Services, TOKEN, names, order, request};
+use crate::command::service::ServiceCommand;
+use crate::tests::{key, manager};
 
 const NAME: &str = "web.apps.internal";
 

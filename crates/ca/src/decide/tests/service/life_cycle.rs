@@ -1,12 +1,19 @@
 //! Series of certificates, and what an event leaves in force.
 
-use certus_pki::{Grant, KeyType, Role};
+use certus_pki::{Feature, Grant, KeyType, Lifetime, PrivateKey, Reason, Role, defaults};
+use certus_subjects::apps::{AccountChange, service_cert};
+use certus_subjects::decision::Refusal;
+use certus_subjects::nodes::{self, Target};
+use certus_subjects::suspensions::{Credential, Permit, permits};
+use certus_subjects::tokens::{CreateServiceToken, CreateToken, Selection, Terms};
 
-use super::*;
-use crate::tests::{identity, secret};
-use crate::{
-    CreateToken, Credential, LifeCycleCommand, Outcome, Permit, Subject, Target, Terms, permits, preview,
-};
+use super::{Services, TOKEN, names, request};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::command::service::ServiceCommand;
+use crate::tests::{World, identity, key, operator, secret};
+use crate::views::effects::preview;
+use crate::views::report::{Outcome, Subject};
 
 fn names_of(world: &World, command: Command, subject: Subject, outcome: Outcome) -> Vec<String> {
     let effects = preview(&world.store, world.now, &[command]).unwrap().unwrap();
@@ -55,7 +62,7 @@ fn an_operators_tokens_close_with_her_certificate_and_above_her_grant() {
 
     world.apply(&Command::SetGrant { node: ann.clone(), grant: Grant::Operate, by: operator() }).unwrap();
     assert_eq!([permit(&world, usual), permit(&world, long)], [Permit::Open, Permit::Closed]);
-    let newest = crate::node(&world.store, &ann).unwrap().unwrap().newest;
+    let newest = nodes::node(&world.store, &ann).unwrap().unwrap().newest;
     world.revoke(Target::Cert(newest)).unwrap();
     assert_eq!(permit(&world, usual), Permit::Closed);
 }
@@ -101,7 +108,7 @@ fn i10_a_token_that_ends_while_the_time_is_ahead_takes_its_certificates_along() 
         let (right, by) = (world.now, operator());
         world.wait(Lifetime::from_days(100));
         if is_revoked {
-            let (selection, reason) = (crate::Selection::Token(TOKEN), certus_pki::Reason::KeyCompromise);
+            let (selection, reason) = (Selection::Token(TOKEN), certus_pki::Reason::KeyCompromise);
             world.apply(&LifeCycleCommand::RevokeAll { selection, reason, by: by.clone() }.into()).unwrap();
         }
         let from = std::mem::replace(&mut world.now, right);

@@ -3,15 +3,27 @@
 mod receipts;
 mod rotation;
 
-use certus_pki::{Grant, Purpose, Role, SpiffeId, verify_peer};
+use certus_pki::{Feature, Grant, Lifetime, Purpose, Role, Signer, SpiffeId, Subject, defaults, verify_peer};
+use certus_subjects::apps::{
+    DEPENDENTS_COUNTS, DayCount, ServiceCert, ServiceHolder, ServiceProfile, ServiceRequest, plan_service,
+    service_cert,
+};
+use certus_subjects::decision::{Refusal, ServiceRefusal};
+use certus_subjects::format::Document;
+use certus_subjects::issuers::{self, IssuerPurpose, IssuerState, all_issuers};
+use certus_subjects::limits::DEPENDENTS_A_DAY_MAX;
+use certus_subjects::nodes::{self, Target};
+use certus_subjects::store::{Store, Table};
+use certus_subjects::tokens::{CreateToken, Selection, Terms};
+use certus_subjects::{cluster, roots};
 
-use super::*;
-use crate::limits::DEPENDENTS_A_DAY_MAX;
-use crate::record::DayCount;
-use crate::store::Store;
-use crate::tables::apps::DEPENDENTS_COUNTS;
-use crate::tests::{identity, worker};
-use crate::{CreateToken, IssuerPurpose, IssuerState, Target, all_issuers, dependents_to_renew, outstanding};
+use super::{Services, TOKEN, names, refused};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::command::service::ServiceCommand;
+use crate::tests::{World, identity, key, manager, operator, worker};
+use crate::views::outstanding::outstanding;
+use crate::views::standing::dependents_to_renew;
 
 /// A cluster with the worker `db-1`, which has two names.
 fn with_worker() -> Services {
@@ -85,7 +97,7 @@ fn i6_a_worker_has_a_limit_for_a_day() {
     let mut services = with_worker();
     let day = DayCount { from: services.world.now, count: DEPENDENTS_A_DAY_MAX };
     let row = DEPENDENTS_COUNTS.at(worker("db-1")).key;
-    services.world.store.put(Table::Meta, &row, &crate::format::Document::encode(&day)).unwrap();
+    services.world.store.put(Table::Meta, &row, &Document::encode(&day)).unwrap();
     assert!(matches!(
         refused(services.issue(&program(&["db.internal"]))),
         ServiceRefusal::TooManyDependents { .. }
@@ -100,7 +112,7 @@ fn i10_whatever_ends_a_worker_revokes_what_it_requested() {
         |world| drop(world.revoke(Target::Node(worker("db-1"))).unwrap()),
         |world| drop(world.replacement(10, "db-1")),
         |world| {
-            let newest = crate::node(&world.store, &worker("db-1")).unwrap().unwrap().newest;
+            let newest = nodes::node(&world.store, &worker("db-1")).unwrap().unwrap().newest;
             world.revoke(Target::Cert(newest)).unwrap();
         },
     ];
@@ -117,7 +129,7 @@ fn i10_whatever_ends_a_worker_revokes_what_it_requested() {
 fn nodes_refuse_the_certificate_of_a_program() {
     let mut services = with_worker();
     let (_, cert) = services.issue(&program(&["db.internal"])).unwrap();
-    let bundle = crate::bundle(&services.world.store).unwrap().unwrap();
+    let bundle = roots::bundle(&services.world.store).unwrap().unwrap();
     let chain = [&cert.der, &services.issuer.certificate().der];
     assert!(verify_peer(&chain, &bundle, services.world.now, Purpose::Client).is_err());
 }
@@ -130,30 +142,29 @@ fn a_worker_is_told_of_a_requested_renewal_and_of_a_certificate_that_is_not_its_
         dependents_to_renew(&services.world.store, &worker(id), &[cert], services.world.now).unwrap()
     };
     assert_eq!((due(&services, "db-1"), due(&services, "db-2")), (vec![], vec![cert]));
-    let before = crate::epoch(&services.world.store).unwrap();
+    let before = cluster::epoch(&services.world.store).unwrap();
     services.apply(ServiceCommand::RequestRenewal { cert, by: operator() }).unwrap();
     assert_eq!(due(&services, "db-1"), [cert]);
-    assert!(crate::epoch(&services.world.store).unwrap() > before);
+    assert!(cluster::epoch(&services.world.store).unwrap() > before);
 
     let next = services.issue(&program(&["db.internal"])).unwrap().1.cert;
-    let before = crate::epoch(&services.world.store).unwrap();
-    let all = crate::LifeCycleCommand::RenewAll { selection: crate::Selection::Services, by: operator() };
+    let before = cluster::epoch(&services.world.store).unwrap();
+    let all = LifeCycleCommand::RenewAll { selection: Selection::Services, by: operator() };
     services.world.apply(&all.into()).unwrap();
     assert_eq!(
         dependents_to_renew(&services.world.store, &worker("db-1"), &[next], services.world.now).unwrap(),
         [next]
     );
-    assert!(crate::epoch(&services.world.store).unwrap() > before);
+    assert!(cluster::epoch(&services.world.store).unwrap() > before);
 }
 
 #[test]
 fn a_worker_is_told_to_renew_a_name_that_it_has_lost() {
     let mut services = with_worker();
     let cert = services.issue(&program(&["db.internal"])).unwrap().1.cert;
-    let record = crate::node(&services.world.store, &worker("db-1")).unwrap().unwrap();
-    let (token, terms) = (record.admitted_by.unwrap(), crate::Terms::default());
-    let change =
-        crate::LifeCycleCommand::SetTerms { token, terms, names: names(&["web.internal"]), by: operator() };
+    let record = nodes::node(&services.world.store, &worker("db-1")).unwrap().unwrap();
+    let (token, terms) = (record.admitted_by.unwrap(), Terms::default());
+    let change = LifeCycleCommand::SetTerms { token, terms, names: names(&["web.internal"]), by: operator() };
     services.world.apply(&change.into()).unwrap();
     services.world.renew(&record.identity, record.newest, &key()).unwrap();
     assert_eq!(
@@ -168,14 +179,10 @@ fn a_name_that_a_token_loses_is_revoked_and_refused_at_once() {
         let mut services = add_worker(Services::granting_names(has_feature));
         let certs =
             ["web.apps.internal", "db.internal"].map(|name| services.issue(&program(&[name])).unwrap().1);
-        let record = crate::node(&services.world.store, &worker("db-1")).unwrap().unwrap();
-        let (token, terms) = (record.admitted_by.unwrap(), crate::Terms::default());
-        let change = crate::LifeCycleCommand::SetTerms {
-            token,
-            terms,
-            names: names(&["*.apps.internal"]),
-            by: operator(),
-        };
+        let record = nodes::node(&services.world.store, &worker("db-1")).unwrap().unwrap();
+        let (token, terms) = (record.admitted_by.unwrap(), Terms::default());
+        let change =
+            LifeCycleCommand::SetTerms { token, terms, names: names(&["*.apps.internal"]), by: operator() };
         services.world.apply(&change.into()).unwrap();
         assert_eq!(certs.each_ref().map(|cert| is_revoked(&services, cert)), [false, has_feature]);
         assert_eq!(services.issue(&program(&["db.internal"])).is_err(), has_feature);
@@ -295,9 +302,9 @@ fn the_issuer_and_its_list_outlast_a_long_certificate_when_their_manager_is_remo
     let request = ServiceRequest { not_after: Some(not_after), ..by_hand(&operator(), "CN=ann", &[]) };
     services.issue(&request).unwrap();
     let World { store, now, .. } = &services.world;
-    let ca = crate::listing_cas(store, *now).unwrap().into_iter().find(|ca| ca.for_services).unwrap();
-    let cluster = crate::cluster(store).unwrap().unwrap();
-    assert!(crate::plan_lists(&ca, &cluster, None, *now).long.next_update > not_after);
+    let ca = issuers::listing_cas(store, *now).unwrap().into_iter().find(|ca| ca.for_services).unwrap();
+    let cluster = cluster::cluster_state(store).unwrap().unwrap();
+    assert!(issuers::plan_lists(&ca, &cluster, None, *now).long.next_update > not_after);
 
     services
         .world

@@ -1,13 +1,16 @@
 //! The keys of issuers in the log: which may be shared, what their CRLs outlast, and what exposes them.
 
 use certus_pki::{Issuer, IssuerRef, Sha256, Signer, Subject, Validity, defaults};
+use certus_subjects::issuers::{self, IssuerState};
+use certus_subjects::roots;
 
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::command::service::ServiceCommand;
 use crate::decide::tests::journal::{give_back, lose, run};
 use crate::decide::tests::root_rotation::rotate;
 use crate::decide::tests::rules::world;
-use crate::read::{self, IssuerState};
 use crate::tests::{World, key, manager, operator, worker};
-use crate::{Command, LifeCycleCommand, ServiceCommand};
 
 /// The managers m1 and m2, each with a shared issuer of either purpose. Both have their certificates from `world.issuer`.
 struct Cluster {
@@ -15,6 +18,40 @@ struct Cluster {
     for_nodes: [Sha256; 2],
     for_services: [Sha256; 2],
     private_of_m2: Issuer,
+}
+
+impl Cluster {
+    fn new() -> Cluster {
+        let mut world = world();
+        let (_, private_of_m2, _) = world.second_manager(1);
+        let [for_nodes, for_services] = [add_for_nodes, add_for_services].map(|add| {
+            ["m1", "m2"].map(|id| {
+                let issuer = add(&mut world, id);
+                run(&mut world, share(issuer, id));
+                issuer
+            })
+        });
+        Cluster { world, for_nodes, for_services, private_of_m2 }
+    }
+
+    fn remove_m2(&mut self, compromised: bool) {
+        run(&mut self.world, Command::RemoveManager { node: manager("m2"), compromised, by: operator() });
+    }
+
+    fn take_offline(&mut self) {
+        let root = self.world.root.key_hash();
+        run(&mut self.world, Command::TakeRootOffline { root, by: manager("m1") });
+    }
+
+    fn state(&self, issuer: Sha256) -> IssuerState {
+        let all = issuers::all_issuers(&self.world.store, self.world.now).unwrap();
+        all.into_iter().find(|one| one.key_hash == issuer).unwrap().state
+    }
+
+    fn is_frozen(&self, issuer: Sha256) -> bool {
+        let cas = issuers::listing_cas(&self.world.store, self.world.now).unwrap();
+        cas.iter().find(|ca| ca.key_hash == issuer).unwrap().is_frozen
+    }
 }
 
 fn share(issuer: Sha256, by: &str) -> Command {
@@ -43,40 +80,6 @@ fn add_for_services(world: &mut World, id: &str) -> Sha256 {
         }),
     );
     issuer.key_hash()
-}
-
-impl Cluster {
-    fn new() -> Cluster {
-        let mut world = world();
-        let (_, private_of_m2, _) = world.second_manager(1);
-        let [for_nodes, for_services] = [add_for_nodes, add_for_services].map(|add| {
-            ["m1", "m2"].map(|id| {
-                let issuer = add(&mut world, id);
-                run(&mut world, share(issuer, id));
-                issuer
-            })
-        });
-        Cluster { world, for_nodes, for_services, private_of_m2 }
-    }
-
-    fn remove_m2(&mut self, compromised: bool) {
-        run(&mut self.world, Command::RemoveManager { node: manager("m2"), compromised, by: operator() });
-    }
-
-    fn take_offline(&mut self) {
-        let root = self.world.root.key_hash();
-        run(&mut self.world, Command::TakeRootOffline { root, by: manager("m1") });
-    }
-
-    fn state(&self, issuer: Sha256) -> IssuerState {
-        let all = read::all_issuers(&self.world.store, self.world.now).unwrap();
-        all.into_iter().find(|one| one.key_hash == issuer).unwrap().state
-    }
-
-    fn is_frozen(&self, issuer: Sha256) -> bool {
-        let cas = read::listing_cas(&self.world.store, self.world.now).unwrap();
-        cas.iter().find(|ca| ca.key_hash == issuer).unwrap().is_frozen
-    }
 }
 
 #[test]
@@ -108,7 +111,7 @@ fn i12_a_manager_shares_neither_the_issuer_of_its_own_certificate_nor_that_of_an
     let Cluster { mut world, private_of_m2, .. } = Cluster::new();
     for issuer in [world.issuer.key_hash(), private_of_m2.key_hash()] {
         assert!(world.apply(&share(issuer, "m1")).is_err());
-        assert_eq!(read::shared_key(&world.store, &issuer).unwrap(), None);
+        assert_eq!(issuers::shared_key(&world.store, &issuer).unwrap(), None);
     }
 }
 
@@ -190,7 +193,7 @@ fn the_cross_certificate_of_an_undone_root_is_revoked_unless_an_issuer_needs_it(
         let mut world = world();
         let former = rotate(&mut world, true);
         let undone = world.root.key_hash();
-        let trusted = read::root_rotation(&world.store).unwrap().unwrap().trusted;
+        let trusted = roots::root_rotation(&world.store).unwrap().unwrap().trusted;
         let cross = trusted.intermediates.iter().find(|ca| ca.key_hash() == undone).unwrap().serial;
         if has_issuer {
             add_for_nodes(&mut world, "m1");
@@ -199,7 +202,7 @@ fn the_cross_certificate_of_an_undone_root_is_revoked_unless_an_issuer_needs_it(
         (world.root, world.root_key) = former;
         let signer = world.root.key_hash();
         let is_listed = |world: &World| {
-            let cas = read::listing_cas(&world.store, world.now).unwrap();
+            let cas = issuers::listing_cas(&world.store, world.now).unwrap();
             cas.iter().any(|ca| ca.key_hash == signer && ca.revoked.iter().any(|one| one.serial == cross))
         };
         assert_eq!(is_listed(&world), !has_issuer);

@@ -1,13 +1,18 @@
 //! Tokens with IP ranges, and tokens that last until they are revoked.
 
-use certus_pki::{Grant, Role, SpiffeId, UnixTime};
+use certus_pki::{Grant, Lifetime, Role, SpiffeId, Subject, TokenId, UnixTime, defaults};
+use certus_subjects::apps::{AccountId, ProofOutcome, ServiceHolder, ServiceRequest, service_cert};
+use certus_subjects::decision::{Refusal, ServiceRefusal, ServiceReply};
+use certus_subjects::suspensions::{Credential, Permit, permits};
+use certus_subjects::tokens::{CreateServiceToken, IpRange, Terms, TokenOptions, token_options};
 
-use super::*;
-use crate::tests::identity;
-use crate::{
-    Credential, IpRange, LifeCycleCommand, Outcome, Permit, Terms, TokenOptions, permits, preview,
-    token_options,
-};
+use super::{Services, TOKEN, refused, request};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::command::service::ServiceCommand;
+use crate::tests::{identity, key, operator};
+use crate::views::effects::preview;
+use crate::views::report::Outcome;
 
 fn ranges(texts: &[&str]) -> Vec<IpRange> {
     texts.iter().map(|text| text.parse().unwrap()).collect()

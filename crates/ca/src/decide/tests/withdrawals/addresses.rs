@@ -1,22 +1,35 @@
 //! Blocks of addresses, and the logins that may withhold one.
 
-use super::super::journal::{admit_admin, approve, give_back, lose};
-use super::*;
-use crate::AddressClaims;
+use certus_pki::{Feature, Grant, Lifetime, Reason, Role, SpiffeId};
+use certus_subjects::blocks::{self, Absence, AddressClaims, BlockTarget};
+use certus_subjects::decision::{Refusal, RuleRefusal};
+use certus_subjects::nodes;
+use certus_subjects::rules::{self, AdmissionRule, Login, LoginClient, RuleRequest};
+use certus_subjects::tokens::{self, CreateToken};
+
+use super::{ANN, block, client, names, run, shows_address, unblock};
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::decide::tests::journal::{admit_admin, approve, give_back, lose};
+use crate::decide::tests::rules::{
+    admit, is_live, join, pass, request, rule, set, use_feature, world, world_with,
+};
+use crate::tests::{World, manager, operator};
+use crate::views::report::{Outcome, Subject};
 
 const NONE: AddressClaims = AddressClaims::NONE;
+
 const EMAIL: AddressClaims = AddressClaims::EMAIL;
+
 const NAME: AddressClaims = AddressClaims::PREFERRED_USERNAME;
+
 const UPN: AddressClaims = AddressClaims::UPN;
+
 const ALL: AddressClaims = AddressClaims::ALL;
 
 /// Returns a world in which `staff` is a rule for people.
 pub(super) fn world_with_people(grant: Grant) -> World {
     let mut world = world();
-    set(
-        &mut world,
-        AdmissionRule { login: Some(crate::Login::default()), ..rule("staff", Role::Client, grant) },
-    );
+    set(&mut world, AdmissionRule { login: Some(Login::default()), ..rule("staff", Role::Client, grant) });
     world
 }
 
@@ -32,7 +45,7 @@ fn log_in(
         .map(|own| if own == claim { address.to_owned() } else { String::new() })
         .into();
     let subject = request(world, "staff", name).subject;
-    let absence = crate::Absence { client: crate::LoginClient::default(), claims: NONE };
+    let absence = Absence { client: LoginClient::default(), claims: NONE };
     run(world, LifeCycleCommand::RecordLogin { subject, shown, absence, by_claim, by: manager("m1") })
         .unwrap();
     join(world, "staff", name).ok().map(|issued| issued.cert)
@@ -44,7 +57,7 @@ fn block_as(required: AddressClaims, by: SpiffeId) -> LifeCycleCommand {
 }
 
 fn required(world: &World) -> AddressClaims {
-    read::required_claims(&world.store).unwrap()
+    blocks::required_claims(&world.store).unwrap()
 }
 
 #[test]
@@ -62,7 +75,7 @@ fn an_address_keeps_its_subject_out_also_after_a_change_of_the_address() {
             Err(Refusal::Rule(RuleRefusal::SubjectBlocked { .. }))
         ));
     }
-    assert_eq!(read::clients_with_address(&world.store, ANN).unwrap(), [client("ann")]);
+    assert_eq!(blocks::clients_with_address(&world.store, ANN).unwrap(), [client("ann")]);
     run(&mut world, unblock(BlockTarget::address(ANN), operator())).unwrap();
     join(&mut world, "staff", "ann").unwrap();
 }
@@ -71,7 +84,7 @@ fn an_address_keeps_its_subject_out_also_after_a_change_of_the_address() {
 fn an_address_finds_a_login_of_an_earlier_version_by_its_id() {
     let mut world = world();
     set(&mut world, AdmissionRule { id: Some("{email}".into()), ..rule("staff", Role::Client, Grant::Read) });
-    let node = SpiffeId { id: crate::matching::id_for_address("{email}", ANN).unwrap(), ..client("a") };
+    let node = SpiffeId { id: rules::id_for_address("{email}", ANN).unwrap(), ..client("a") };
     let login = RuleRequest { node, ..request(&world, "staff", "4711") };
     let ann = admit(&mut world, &login).unwrap();
     assert_eq!(run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap().revoked, [ann.cert]);
@@ -80,15 +93,14 @@ fn an_address_finds_a_login_of_an_earlier_version_by_its_id() {
 #[test]
 fn an_address_logs_out_the_earlier_logins_that_may_have_it() {
     let mut world = world_with(|feature| *feature != Feature::Withdrawals);
-    let login = Some(crate::Login::default());
+    let login = Some(Login::default());
     set(&mut world, AdmissionRule { login: login.clone(), ..rule("staff", Role::Client, Grant::Read) });
     set(
         &mut world,
         AdmissionRule { login, id: Some("{email}".into()), ..rule("named", Role::Client, Grant::Read) },
     );
     let [capitals, other] = ["Ann@Example.org", "bob@example.org"].map(|address| {
-        let node =
-            SpiffeId { id: crate::matching::id_for_address("{email}", address).unwrap(), ..client("a") };
+        let node = SpiffeId { id: rules::id_for_address("{email}", address).unwrap(), ..client("a") };
         let login = RuleRequest { node, ..request(&world, "named", &address[..1]) };
         admit(&mut world, &login).unwrap().cert
     });
@@ -113,7 +125,7 @@ fn an_address_logs_out_the_earlier_logins_that_may_have_it() {
 fn a_login_without_an_address_ends_when_a_blocked_one_is_shown() {
     let mut world = world();
     let [ann, bob] = ["ann", "bob"].map(|name| join(&mut world, "staff", name).unwrap().cert);
-    let is_doubtful = |world: &World| !read::unmatched_addresses(&world.store).unwrap().is_empty();
+    let is_doubtful = |world: &World| !blocks::unmatched_addresses(&world.store).unwrap().is_empty();
     assert!(!is_doubtful(&world));
     run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
     assert!(is_doubtful(&world));
@@ -186,7 +198,7 @@ fn i10_a_block_closes_the_tokens_of_an_expired_login_that_may_have_its_address()
     let by = join(&mut world, "staff", "ann").unwrap().node;
     world.create(CreateToken { by, ttl: Lifetime::from_hours(24), ..world.token(1) }).unwrap();
     pass(&mut world, 13);
-    let open = |world: &World| read::open_tokens(&world.store, world.now).unwrap().len();
+    let open = |world: &World| tokens::open_tokens(&world.store, world.now).unwrap().len();
     assert_eq!(open(&world), 1);
     run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
     assert_eq!(open(&world), 0);
@@ -208,7 +220,7 @@ fn i10_no_login_makes_a_block_require_less() {
         let mut world = world_with_people(Grant::Read);
         ann.map(|(claim, shown)| log_in(&mut world, "ann", (claim, ANN), shown));
         bob.map(|shown| log_in(&mut world, "bob", ("email", "bob@example.org"), shown));
-        let rule = read::rule_without_complete_logins(&world.store, ANN).unwrap();
+        let rule = blocks::rule_without_complete_logins(&world.store, ANN).unwrap();
         assert_eq!(rule.is_some(), asks, "{ann:?}, {bob:?}");
         run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
         assert_eq!(required(&world), ALL, "{ann:?}, {bob:?}");
@@ -273,7 +285,7 @@ fn i10_a_returned_block_undoes_the_changes_of_logins_that_it_would_have_refused(
         log_in(&mut world, "renamed", ("upn", "new@example.org"), ALL).unwrap();
         give_back(&mut world, &kept);
         let grants =
-            ["by-ann", "by-renamed", "by-bob"].map(|id| read::grant_of(&world.store, &client(id)).unwrap());
+            ["by-ann", "by-renamed", "by-bob"].map(|id| nodes::grant_of(&world.store, &client(id)).unwrap());
         assert_eq!(grants, [Grant::None, Grant::None, Grant::Admin]);
     }
 }

@@ -1,12 +1,20 @@
 //! Withdrawals of tokens reach the operators that a restore has lost.
 
-use certus_pki::TokenId;
+use certus_pki::{Grant, Lifetime, Reason, Role, TokenId};
+use certus_subjects::blocks::{self, BlockTarget};
+use certus_subjects::decision::{Issued, Reply};
+use certus_subjects::nodes::{self, HolderKind, JoinRequest, Target};
+use certus_subjects::roots;
+use certus_subjects::tokens::{CreateToken, Selection};
 
-use super::super::journal::{approve, give_back, lose};
-use super::super::restored::record;
 use super::restored_tokens::{lose_again, revoke_all};
-use super::*;
-use crate::{BlockTarget, CreateToken, HolderKind, Issued, JoinRequest, Reply, Selection};
+use super::{client, run, unblock};
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::decide::tests::journal::{approve, give_back, lose};
+use crate::decide::tests::restored::record;
+use crate::decide::tests::rules::world;
+use crate::tests::{World, id, key, operator};
+use crate::views::report::{Outcome, Subject};
 
 /// Creates a token for one operator, or for any.
 fn operator_token(world: &mut World, number: u8, name: Option<&str>) -> TokenId {
@@ -58,7 +66,7 @@ fn i10_an_operator_who_may_have_joined_with_a_revoked_token_stays_out() {
         // Nothing shows which token `ann` has used, unless the leaked one is for another id.
         let are_in = [&eve, &ann, &old, &new].map(|operator| is_in(&mut world, operator));
         assert_eq!(are_in, [false, is_named, true, true], "{is_named} {is_recorded_first}");
-        let block = read::block(&world.store, &BlockTarget::Id(eve.node)).unwrap();
+        let block = blocks::block(&world.store, &BlockTarget::Id(eve.node)).unwrap();
         assert_eq!(block.is_some(), is_named || is_recorded_first);
     }
 }
@@ -92,7 +100,7 @@ fn i10_a_late_revocation_of_holders_reaches_a_recorded_operator() {
     approve(&mut world);
     record(&mut world, std::slice::from_ref(&eve.der)).unwrap();
     give_back(&mut world, &kept);
-    assert!(read::revocation(&world.store, &eve.cert).unwrap().is_some());
+    assert!(nodes::revocation(&world.store, &eve.cert).unwrap().is_some());
     assert!(!is_in(&mut world, &eve));
 }
 
@@ -234,14 +242,14 @@ fn a_confirmed_report_of_an_earlier_compromise_spares_other_lost_operators() {
     world.create(hers).unwrap();
     let backup = world.store.clone();
     run(&mut world, LifeCycleCommand::ReportOperator { node: client("ann"), by: operator() }).unwrap();
-    let revocations = read::bundle(&world.store).unwrap().unwrap().revocations().copied().collect();
+    let revocations = roots::bundle(&world.store).unwrap().unwrap().revocations().copied().collect();
     operator_token(&mut world, 3, None);
     let bob = log_in(&mut world, 3, "bob");
     lose(&mut world, &backup);
     approve(&mut world);
     run(&mut world, LifeCycleCommand::ConfirmKept { revocations, distrusted: Vec::new(), by: operator() })
         .unwrap();
-    assert_eq!(read::grant_of(&world.store, &client("ann")).unwrap(), Grant::None);
+    assert_eq!(nodes::grant_of(&world.store, &client("ann")).unwrap(), Grant::None);
     record(&mut world, std::slice::from_ref(&bob.der)).unwrap();
 }
 

@@ -1,12 +1,16 @@
 //! A rule that an admin edits between a restore and the return of its withdrawal.
 
-use certus_pki::Signer;
 use certus_pki::jwt::{JwtKey, JwtKeys};
+use certus_pki::{Grant, Lifetime, Role, Signer};
+use certus_subjects::rules::{AdmissionRule, Condition};
+use certus_subjects::{issuers, journal, nodes};
 
-use super::super::journal::{approve, give_back, lose};
-use super::*;
-use crate::read::journal;
-use crate::{BeginGeneration, Condition};
+use super::{open_rules, run, steal_manager};
+use crate::command::life_cycle::{BeginGeneration, LifeCycleCommand};
+use crate::decide::tests::journal::{approve, give_back, lose};
+use crate::decide::tests::restored::record;
+use crate::decide::tests::rules::{is_live, join, rule, world};
+use crate::tests::{START, World, id, key, manager, operator};
 
 fn with_key(key: &str) -> AdmissionRule {
     AdmissionRule { keys: Some(key.into()), ..rule("staff", Role::Client, Grant::Operate) }
@@ -92,7 +96,7 @@ fn i10_a_second_restore_hides_no_worker_of_a_revived_rule() {
             run(
                 world,
                 BeginGeneration {
-                    backup_made_at: Some(crate::tests::START),
+                    backup_made_at: Some(START),
                     generation: Some(generation),
                     by: manager("m1"),
                 },
@@ -123,7 +127,7 @@ fn i10_a_second_restore_hides_no_worker_of_a_revived_rule() {
         assert_eq!(must_be_named, is_receipt_first && !has_new_backup);
         give_back(&mut world, &kept);
         let revoked =
-            [rightful, wrongful].map(|one| read::revocation(&world.store, &one.cert).unwrap().is_some());
+            [rightful, wrongful].map(|one| nodes::revocation(&world.store, &one.cert).unwrap().is_some());
         assert_eq!(revoked, [false, true], "{has_new_backup}, {is_receipt_first}");
     }
 }
@@ -183,15 +187,12 @@ fn i10_a_repeated_change_spares_no_worker_that_was_recorded_after_a_second_resto
     let bad = join(&mut world, "vms", "bad").unwrap();
     let receipts = Vec::from_iter(journal::receipt_for(&world.store, &bad.node, &bad.cert).unwrap());
     world.store = second;
-    run(
-        &mut world,
-        BeginGeneration { backup_made_at: Some(crate::tests::START), generation: None, by: manager("m1") },
-    )
-    .unwrap();
+    run(&mut world, BeginGeneration { backup_made_at: Some(START), generation: None, by: manager("m1") })
+        .unwrap();
     run(&mut world, change).unwrap();
     run(&mut world, LifeCycleCommand::RecordWitness { witness: None, receipts, by: manager("m1") }).unwrap();
-    let issuer = read::issuer(&world.store, &bad.cert.issuer).unwrap().unwrap();
-    super::super::restored::record(&mut world, &[bad.der, issuer.der]).unwrap();
+    let issuer = issuers::issuer(&world.store, &bad.cert.issuer).unwrap().unwrap();
+    record(&mut world, &[bad.der, issuer.der]).unwrap();
     assert!(is_live(&world, bad.cert));
     give_back(&mut world, &kept);
     assert!(!is_live(&world, bad.cert));

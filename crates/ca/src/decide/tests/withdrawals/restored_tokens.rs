@@ -1,14 +1,20 @@
 //! Withdrawals of tokens and ids reach the workers that a restore has lost.
 
-use certus_pki::TokenId;
+use certus_pki::{Lifetime, Reason, TokenId};
+use certus_subjects::blocks::BlockTarget;
+use certus_subjects::decision::Issued;
+use certus_subjects::journal::{self, JournalEntry, Receipt};
+use certus_subjects::nodes::{self, HolderKind};
+use certus_subjects::store::MemStore;
+use certus_subjects::tokens::{CreateToken, Selection};
 
-use super::super::journal::{approve, give_back, lose};
-use super::super::restored::record;
-use super::*;
-use crate::store::MemStore;
-use crate::{
-    BeginGeneration, BlockTarget, CreateToken, HolderKind, Issued, JournalEntry, Receipt, Selection,
-};
+use super::{block, run, unblock};
+use crate::command::life_cycle::{BeginGeneration, LifeCycleCommand};
+use crate::decide::tests::journal::{approve, give_back, lose};
+use crate::decide::tests::restored::record;
+use crate::decide::tests::rules::world;
+use crate::tests::{START, World, id, key, manager, operator, worker};
+use crate::views::report::{Effects, Outcome, Subject};
 
 /// A worker that has joined after the backup.
 struct Lost {
@@ -23,7 +29,7 @@ impl Lost {
         let token =
             world.create(CreateToken { id: Some(id(name)), replace: true, ..world.token(number) }).unwrap();
         let issued = world.join(number, name, &key()).unwrap();
-        let receipt = read::journal::receipt_for(&world.store, &issued.node, &issued.cert).unwrap().unwrap();
+        let receipt = journal::receipt_for(&world.store, &issued.node, &issued.cert).unwrap().unwrap();
         Lost { token, issued, receipt }
     }
 
@@ -37,7 +43,7 @@ impl Lost {
     }
 
     fn is_revoked(&self, world: &World) -> bool {
-        read::revocation(&world.store, &self.issued.cert).unwrap().is_some()
+        nodes::revocation(&world.store, &self.issued.cert).unwrap().is_some()
     }
 }
 
@@ -49,7 +55,7 @@ fn restored() -> (World, MemStore, [Lost; 2]) {
     let backup = world.store.clone();
     let lost = tokens.map(|(number, name, token)| {
         let issued = world.join(number, name, &key()).unwrap();
-        let receipt = read::journal::receipt_for(&world.store, &issued.node, &issued.cert).unwrap().unwrap();
+        let receipt = journal::receipt_for(&world.store, &issued.node, &issued.cert).unwrap().unwrap();
         Lost { token, issued, receipt }
     });
     lose(&mut world, &backup);
@@ -105,18 +111,10 @@ fn i10_a_second_restore_keeps_the_revocation_of_unknown_holders() {
 
 /// Restores `backup` after another restore, and returns the journal that nodes have.
 pub(super) fn lose_again(world: &mut World, backup: MemStore) -> Vec<JournalEntry> {
-    let kept =
-        Vec::from_iter(read::journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry));
+    let kept = Vec::from_iter(journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry));
     world.store = backup;
-    run(
-        world,
-        BeginGeneration {
-            backup_made_at: Some(crate::tests::START),
-            generation: Some(20),
-            by: manager("m1"),
-        },
-    )
-    .unwrap();
+    run(world, BeginGeneration { backup_made_at: Some(START), generation: Some(20), by: manager("m1") })
+        .unwrap();
     kept
 }
 
@@ -165,7 +163,7 @@ fn a_successor_by_another_token_stays_before_the_approval() {
     successor.give_receipt(&mut world);
     revoke_all(&mut world, Selection::Token(token));
     assert!(successor.is_recorded(&mut world));
-    assert!(read::revocation(&world.store, &former.cert).unwrap().is_some());
+    assert!(nodes::revocation(&world.store, &former.cert).unwrap().is_some());
 
     // Its approval is no withdrawal.
     let kept = [kept, lose_again(&mut world, backup)].concat();

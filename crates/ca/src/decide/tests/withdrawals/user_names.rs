@@ -1,11 +1,19 @@
 //! Logins that lack a user name which another client or scope gets.
 
-use super::super::journal::{admit_admin, approve, give_back, lose};
+use certus_pki::Grant;
+use certus_subjects::blocks::{self, Absence, AddressClaims, BlockTarget, NameSource, NameSources};
+use certus_subjects::rules::LoginClient;
+use certus_subjects::{journal, nodes};
+
 use super::addresses::world_with_people;
-use super::*;
-use crate::{Absence, AddressClaims, LoginClient, NameSource, NameSources};
+use super::{ANN, block, client, run};
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::decide::tests::journal::{admit_admin, approve, give_back, lose};
+use crate::decide::tests::rules::{is_live, join, request};
+use crate::tests::{World, manager, operator};
 
 const NONE: AddressClaims = AddressClaims::NONE;
+
 const UPN: AddressClaims = AddressClaims::UPN;
 
 /// Reads `ISSUER CLIENT SCOPE…`.
@@ -104,7 +112,7 @@ fn i10_a_lost_source_undoes_the_changes_of_logins_that_it_would_have_refused() {
         }
         give_back(&mut world, &kept);
         let grants =
-            ["by-twin", "by-renamed", "by-bob"].map(|id| read::grant_of(&world.store, &client(id)).unwrap());
+            ["by-twin", "by-renamed", "by-bob"].map(|id| nodes::grant_of(&world.store, &client(id)).unwrap());
         assert_eq!(grants, [Grant::None, Grant::None, Grant::Admin], "{case}");
         assert!(!is_live(&world, certs[0]) && is_live(&world, certs[2]), "{case}");
         assert_eq!(log_in(&mut world, "new", "i a", UPN), None, "{case}");
@@ -118,6 +126,6 @@ fn a_lost_source_that_concerns_nobody_needs_no_approval() {
     record_source(&mut world);
     let kept = lose(&mut world, &backup);
     give_back(&mut world, &kept);
-    assert_eq!(read::name_sources(&world.store).unwrap().all, [seen("i a dir", UPN)]);
-    assert!(read::journal::after(&world.store, 0).unwrap().iter().all(|row| row.returned_by.is_none()));
+    assert_eq!(blocks::name_sources(&world.store).unwrap().all, [seen("i a dir", UPN)]);
+    assert!(journal::after(&world.store, 0).unwrap().iter().all(|row| row.returned_by.is_none()));
 }

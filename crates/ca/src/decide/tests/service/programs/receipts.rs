@@ -1,11 +1,21 @@
 //! Certificates of workloads and programs that only a worker's receipt knows after a restore.
 
-use certus_pki::CertId;
+use certus_pki::{CertId, Lifetime};
+use certus_subjects::format::Document;
+use certus_subjects::journal::{self, CertOrigin, Receipt};
+use certus_subjects::nodes::{self, Target};
+use certus_subjects::store::{Store, Table};
+use certus_subjects::tokens::{self, Terms, TokenRecord};
 
-use super::*;
+use super::{is_revoked, program, with_worker};
+use crate::command::Command;
+use crate::command::life_cycle::{BeginGeneration, LifeCycleCommand};
+use crate::command::service::ServiceCommand;
 use crate::decide::tests::journal::{approve, give_back, run};
-use crate::read::journal;
-use crate::{BeginGeneration, CertOrigin, LifeCycleCommand, Receipt};
+use crate::decide::tests::service::names;
+use crate::tests::{START, World, manager, operator, worker};
+use crate::views::effects;
+use crate::views::report::Outcome;
 
 fn allow(world: &mut World, workload: &str) {
     let (workload, nodes) = (workload.parse().unwrap(), vec!["db-*".to_owned()]);
@@ -18,9 +28,8 @@ fn forbid(workload: &str) -> Command {
 }
 
 fn set_names(world: &World, texts: &[&str]) -> Command {
-    let token = crate::node(&world.store, &worker("db-1")).unwrap().unwrap().admitted_by.unwrap();
-    LifeCycleCommand::SetTerms { token, terms: crate::Terms::default(), names: names(texts), by: operator() }
-        .into()
+    let token = nodes::node(&world.store, &worker("db-1")).unwrap().unwrap().admitted_by.unwrap();
+    LifeCycleCommand::SetTerms { token, terms: Terms::default(), names: names(texts), by: operator() }.into()
 }
 
 #[test]
@@ -37,7 +46,7 @@ fn i10_a_receipt_outlasts_no_withdrawal_in_any_order() {
         let world = &mut with_worker().world;
         allow(world, "db");
         let backup = world.store.clone();
-        let own = crate::node(&world.store, &worker("db-1")).unwrap().unwrap().newest;
+        let own = nodes::node(&world.store, &worker("db-1")).unwrap().unwrap().newest;
         let (mut receipts, mut kept, mut generation) = (Vec::new(), Vec::new(), 0);
         for step in steps.split(' ') {
             match step {
@@ -57,11 +66,11 @@ fn i10_a_receipt_outlasts_no_withdrawal_in_any_order() {
                 }
                 "withdraw" => {
                     for command in [forbid("db"), set_names(world, &["*.apps.internal"])] {
-                        let effects = crate::preview(&world.store, world.now, std::slice::from_ref(&command))
-                            .unwrap()
-                            .unwrap();
-                        let warns =
-                            effects.effects.iter().any(|one| one.outcome == crate::Outcome::Unrecorded);
+                        let effects =
+                            effects::preview(&world.store, world.now, std::slice::from_ref(&command))
+                                .unwrap()
+                                .unwrap();
+                        let warns = effects.effects.iter().any(|one| one.outcome == Outcome::Unrecorded);
                         assert_eq!(warns, generation > 0, "{steps}");
                         run(world, command);
                     }
@@ -83,7 +92,7 @@ fn i10_a_receipt_outlasts_no_withdrawal_in_any_order() {
                 }
                 "restore" => {
                     (world.store, generation) = (backup.clone(), generation + 10);
-                    let (backup_made_at, generation) = (Some(crate::tests::START), Some(generation));
+                    let (backup_made_at, generation) = (Some(START), Some(generation));
                     run(world, BeginGeneration { backup_made_at, generation, by: manager("m1") });
                     approve(world);
                 }
@@ -98,11 +107,11 @@ fn i10_a_receipt_outlasts_no_withdrawal_in_any_order() {
             }
         }
         let revoked =
-            receipts.iter().map(|one| crate::revocation(&world.store, &one.cert).unwrap().is_some());
+            receipts.iter().map(|one| nodes::revocation(&world.store, &one.cert).unwrap().is_some());
         assert_eq!(Vec::from_iter(revoked), [true, false, true, false], "{steps}");
         // The restore has lost this rule.
         run(world, forbid("later"));
-        assert!(crate::revocation(&world.store, &receipts[1].cert).unwrap().is_some());
+        assert!(nodes::revocation(&world.store, &receipts[1].cert).unwrap().is_some());
     }
 }
 
@@ -112,16 +121,11 @@ fn a_name_that_a_restore_has_taken_from_its_token_can_be_revoked() {
     let certs = ["db.internal", "a.apps.internal"].map(|name| services.issue(&program(&[name])).unwrap().1);
     let world = &mut services.world;
     // The token as a backup has it, beside the worker as an approval records it.
-    let id = crate::node(&world.store, &worker("db-1")).unwrap().unwrap().admitted_by.unwrap();
-    let token = crate::TokenRecord {
-        sans: names(&["db.internal"]),
-        ..crate::read::token(&world.store, &id).unwrap().unwrap()
-    };
-    world.store.put(Table::Tokens, id.as_bytes(), &crate::format::Document::encode(&token)).unwrap();
-    run(
-        world,
-        BeginGeneration { backup_made_at: Some(crate::tests::START), generation: None, by: manager("m1") },
-    );
+    let id = nodes::node(&world.store, &worker("db-1")).unwrap().unwrap().admitted_by.unwrap();
+    let token =
+        TokenRecord { sans: names(&["db.internal"]), ..tokens::token(&world.store, &id).unwrap().unwrap() };
+    world.store.put(Table::Tokens, id.as_bytes(), &Document::encode(&token)).unwrap();
+    run(world, BeginGeneration { backup_made_at: Some(START), generation: None, by: manager("m1") });
     assert_eq!(journal::lost_names(&world.store, &id, world.now).unwrap(), names(&["*.apps.internal"]));
     let same = set_names(world, &["db.internal"]);
     run(world, same);
@@ -135,7 +139,7 @@ fn a_late_receipt_with_a_lost_name_is_revoked_only_if_that_name_was_removed() {
         let world = &mut with_worker().world;
         let cert = CertId {
             serial: world.serial(),
-            ..crate::node(&world.store, &worker("db-1")).unwrap().unwrap().newest
+            ..nodes::node(&world.store, &worker("db-1")).unwrap().unwrap().newest
         };
         let receipts = vec![Receipt {
             node: worker("db-1"),
@@ -145,19 +149,12 @@ fn a_late_receipt_with_a_lost_name_is_revoked_only_if_that_name_was_removed() {
             origin: CertOrigin::Program(names(&["lost.internal"])),
             generation: 0,
         }];
-        run(
-            world,
-            BeginGeneration {
-                backup_made_at: Some(crate::tests::START),
-                generation: None,
-                by: manager("m1"),
-            },
-        );
+        run(world, BeginGeneration { backup_made_at: Some(START), generation: None, by: manager("m1") });
         for name in [if is_removed { "lost.internal" } else { "other.internal" }, "db.internal"] {
             let change = set_names(world, &[name]);
             run(world, change);
         }
         run(world, LifeCycleCommand::RecordWitness { witness: None, receipts, by: manager("m1") });
-        assert_eq!(crate::revocation(&world.store, &cert).unwrap().is_some(), is_removed);
+        assert_eq!(nodes::revocation(&world.store, &cert).unwrap().is_some(), is_removed);
     }
 }

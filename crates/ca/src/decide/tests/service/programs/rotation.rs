@@ -2,18 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use super::*;
+use certus_pki::Certificate;
+use certus_subjects::nodes::{self, Holder};
+use certus_subjects::roots::current_roots;
+
+use super::{program, with_worker};
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::decide::tests::root_rotation::{rotate, rotation};
-use crate::{Holder, LifeCycleCommand, Presence, Usage, current_roots, finish_waits_for, next_steps};
+use crate::tests::{World, manager, worker};
+use crate::views::finishing::{Usage, finish_waits_for};
+use crate::views::standing::dependents_to_renew;
+use crate::views::steps::{Presence, next_steps};
 
 #[test]
 fn chains_stay_below_the_former_root_until_the_hold_ends() {
     let mut services = with_worker();
     let kept = [services.issue(&program(&["db.internal"])).unwrap().1.cert];
     let world = &mut services.world;
-    let newest = crate::node(&world.store, &worker("db-1")).unwrap().unwrap().newest;
+    let newest = nodes::node(&world.store, &worker("db-1")).unwrap().unwrap().newest;
     let chain =
-        [crate::cert(&world.store, &newest).unwrap().unwrap().der, world.issuer.certificate().der.clone()];
+        [nodes::cert(&world.store, &newest).unwrap().unwrap().der, world.issuer.certificate().der.clone()];
     let state = |world: &World| {
         let presented = current_roots(&world.store, world.now).unwrap().chain_for(&chain);
         let due = dependents_to_renew(&world.store, &worker("db-1"), &kept, world.now).unwrap();

@@ -1,0 +1,90 @@
+//! Decides which certificates keep a root rotation from finishing: those below the former root that may be in use.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use certus_pki::{CertId, SpiffeId, UnixTime};
+use certus_subjects::apps::{self, ServiceCert, ServiceHolder};
+use certus_subjects::nodes::Holder;
+use certus_subjects::roots::{self, FOLLOWED_ROOTS};
+use certus_subjects::store::{StoreError, View};
+
+use super::standing::{Acceptance, Notice, Standings};
+
+/// What the connected workers say of the certificates of their programs and workloads.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The certificates that each worker's programs have or still serve.
+    pub reported: BTreeMap<SpiffeId, BTreeSet<CertId>>,
+    /// The workers with a program that lacks the signing root.
+    pub without_root: BTreeSet<SpiffeId>,
+}
+
+impl Usage {
+    fn may_be_in_use(&self, one: &Outdated, has_followed: bool) -> bool {
+        let cert = &one.cert;
+        let is_program = matches!(cert.holder, ServiceHolder::Program { .. });
+        let is_newest = cert.replaced_by.is_none();
+        let Some(worker) = cert.holder.parent() else {
+            // A person needs time to install a successor, and then revokes the former certificate.
+            return is_newest || matches!(cert.holder, ServiceHolder::Manual { .. });
+        };
+        match self.reported.get(worker) {
+            Some(in_use) => in_use.contains(&cert.cert),
+            None if has_followed => false,
+            // The worker may have left before its program took the successor.
+            None => is_newest || is_program,
+        }
+    }
+}
+
+/// A valid certificate that leads to the former root only.
+struct Outdated {
+    cert: ServiceCert,
+    /// True if the log says that its worker has followed to the signing root.
+    has_followed: bool,
+}
+
+/// Returns the valid certificates that may be in use and that lead to the former root only. A rotation does not finish
+/// by itself while there are any.
+pub fn finish_waits_for(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
+    let in_use = outdated(view, now)?.into_iter().filter(|one| usage.may_be_in_use(one, one.has_followed));
+    let nodes = Standings::read(view, now)?.nodes_below_former_root()?;
+    Ok(in_use.map(|one| Holder::Service(one.cert)).chain(nodes).collect())
+}
+
+/// Returns the connected workers whose programs no longer need the former root, unless the log says so already.
+pub(super) fn new_followers(
+    view: &dyn View,
+    usage: &Usage,
+    now: UnixTime,
+) -> Result<Vec<SpiffeId>, StoreError> {
+    let mut follows = BTreeMap::new();
+    for one in outdated(view, now)?.iter().filter(|one| !one.has_followed) {
+        if let Some(worker) = one.cert.holder.parent().filter(|worker| usage.reported.contains_key(worker)) {
+            *follows.entry(worker.clone()).or_insert(!usage.without_root.contains(worker)) &=
+                !usage.may_be_in_use(one, false);
+        }
+    }
+    Ok(follows.into_iter().filter_map(|(worker, follows)| follows.then_some(worker)).collect())
+}
+
+fn outdated(view: &dyn View, now: UnixTime) -> Result<Vec<Outdated>, StoreError> {
+    let standings = Standings::read(view, now)?;
+    let signing = roots::signing_root(view)?.map(|root| root.key_id());
+    let mut found = Vec::new();
+    for cert in apps::live_service_certs(view, now)? {
+        let standing = standings.of(&Holder::Service(cert.clone()))?;
+        if standing.needs_former_root
+            && standing.acceptance == Acceptance::Accepted
+            && standing.notice != Notice::State
+        {
+            let row = cert.holder.parent().map(|worker| FOLLOWED_ROOTS.at(worker));
+            let followed = row.map(|row| row.get(view)).transpose()?.flatten();
+            found.push(Outdated {
+                cert,
+                has_followed: followed.is_some_and(|root| Some(root.root_id) == signing),
+            });
+        }
+    }
+    Ok(found)
+}

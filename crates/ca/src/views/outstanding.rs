@@ -1,0 +1,114 @@
+//! Unfinished work of operators and holders, for the status and the metrics.
+
+use std::collections::BTreeSet;
+
+use certus_pki::{Lifetime, UnixTime};
+use certus_subjects::apps::{self, AccountId, ServiceCert, ServiceHolder, WorkloadRule};
+use certus_subjects::nodes::Holder;
+use certus_subjects::store::{StoreError, View};
+use certus_subjects::suspensions::{self, Credential, Permit};
+use certus_subjects::{roots, rules};
+
+use super::finishing::{Usage, finish_waits_for};
+use super::standing::{Acceptance, RenewReason, Standings};
+
+/// The unfinished parts of the life cycle.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outstanding {
+    /// The time at which the rotation of the root is due to finish, if one is unfinished.
+    pub finish_at: Option<UnixTime>,
+    /// The holders that this rotation waits for.
+    pub finish_waits_for: Vec<Holder>,
+    /// The certificates that ACME accounts have not renewed in time or that are no longer trusted. Earliest expiry first,
+    /// and the expired ones last.
+    pub overdue_services: Vec<Holder>,
+    /// The names of the certificates by ACME or by hand that are no longer trusted, and have no successor.
+    pub refused_services: Vec<String>,
+    /// The names of the certificates by hand that outlive the company's signature in their chain.
+    pub outdated_chains: Vec<String>,
+    /// The accounts that wait for a confirmation.
+    pub suspended_accounts: Vec<AccountId>,
+    /// The certificates that a person must renew: they expire soon, or their issuer has ended. In the same order.
+    pub due_by_hand: Vec<ServiceCert>,
+    /// Those of both lists that were never replaced and have expired, with a name that no valid certificate has.
+    /// Latest expiry first.
+    pub expired_services: Vec<ServiceCert>,
+    /// The rules for workloads that wait for a confirmation.
+    pub suspended_rules: Vec<WorkloadRule>,
+    /// The admission rules that wait for a confirmation.
+    pub suspended_admission_rules: Vec<certus_pki::NodeId>,
+}
+
+/// How long an expired certificate of a service still counts: an alert must not end when the outage begins.
+const COUNTS_AFTER_EXPIRY: Lifetime = Lifetime::from_days(7);
+
+/// Returns the unfinished work at `now`.
+pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outstanding, StoreError> {
+    let mut found = Outstanding::default();
+    if let Some(rotation) = roots::root_rotation(view)?.filter(|rotation| rotation.replaced.is_some()) {
+        found.finish_at = Some(rotation.finish_at);
+        found.finish_waits_for = finish_waits_for(view, usage, now)?;
+    }
+    let standings = Standings::read(view, now)?;
+    let permit = |account| suspensions::permits(view, Credential::Account(account), now);
+    let certs = apps::live_service_certs(view, now.minus(COUNTS_AFTER_EXPIRY))?;
+    let (expired, valid) = certs.split_at(certs.partition_point(|cert| cert.not_after < now));
+    // A status has only the first of each list, and a week of expired ones must not hide the next expiry.
+    for cert in valid.iter().chain(expired) {
+        let is_expected = match cert.holder {
+            ServiceHolder::Account { account, .. } => {
+                cert.replaced_by.is_none() && permit(account)? != Permit::Ended
+            }
+            ServiceHolder::Manual { .. } => !apps::has_successor(view, cert)?,
+            // Workers and managers report their own failures, and most pods are gone.
+            _ => false,
+        };
+        if !is_expected {
+            continue;
+        }
+        let holder = Holder::Service(cert.clone());
+        let standing = standings.of(&holder)?;
+        if standing.acceptance == Acceptance::Untrusted && cert.is_live(now) {
+            found.refused_services.push(holder.name());
+        }
+        if matches!(cert.holder, ServiceHolder::Manual { .. })
+            && standing.renew_now == Some(RenewReason::Requested)
+        {
+            found.outdated_chains.push(holder.name());
+        }
+        // No list can take its revocation, and only a person can replace it.
+        let is_stranded = standing.issuer_retires && matches!(cert.holder, ServiceHolder::Manual { .. });
+        let warns_at = match cert.holder {
+            ServiceHolder::Manual { .. } => {
+                certus_pki::renewal::warning_by_hand_at(cert.issued_at, cert.not_after)
+            }
+            _ => cert.due_at(),
+        };
+        if warns_at < now || standing.acceptance == Acceptance::Untrusted || is_stranded {
+            match cert.holder {
+                ServiceHolder::Manual { .. } => found.due_by_hand.push(cert.clone()),
+                _ => found.overdue_services.push(holder),
+            }
+        }
+        found
+            .expired_services
+            .extend((cert.not_after < now && cert.replaced_by.is_none()).then(|| cert.clone()));
+    }
+    if !found.expired_services.is_empty() {
+        // A service that was installed again has another account.
+        let served: BTreeSet<String> = valid.iter().flat_map(ServiceCert::all_names).collect();
+        found.expired_services.retain(|cert| cert.all_names().any(|name| !served.contains(&name)));
+        found.expired_services.reverse();
+    }
+    found.suspended_rules = apps::workload_rules(view, None)?;
+    found.suspended_rules.retain(|rule| rule.suspended_at.is_some());
+    let rules = rules::admission_rules(view)?.into_iter();
+    found.suspended_admission_rules =
+        rules.filter(|rule| rule.suspended_at.is_some()).map(|record| record.rule.name).collect();
+    for account in apps::suspended_accounts(view)? {
+        if permit(account)? != Permit::Ended {
+            found.suspended_accounts.push(account);
+        }
+    }
+    Ok(found)
+}

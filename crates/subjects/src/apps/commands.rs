@@ -1,0 +1,72 @@
+//! Revokes a certificate of an application, or asks for its renewal.
+
+use certus_pki::{CertId, Reason, SpiffeId};
+
+use super::{
+    SERVICE_CERTS, ServiceCert, ServiceHolder, revoke_cert, revoke_stolen_keys, service_cert, stolen_accounts,
+};
+use crate::audit::{Event, ServiceEvent};
+use crate::decision::{self, Abort, ChangeSet, Refusal, Reply, ServiceReply};
+use crate::journal::{self, Receipt};
+
+pub fn request_renewal(
+    change_set: &mut ChangeSet<'_>,
+    cert: &CertId,
+    by: &SpiffeId,
+) -> Result<ServiceReply, Abort> {
+    change_set.require_active(by)?;
+    let record =
+        ServiceCert { renewal_requested_at: Some(change_set.at), ..existing_cert(change_set, cert)? };
+    change_set.put(SERVICE_CERTS.at(cert), &record);
+    if record.holder.parent().is_some() {
+        change_set.wake_watchers();
+    }
+    decision::audit_service(change_set, by, ServiceEvent::RenewalRequested { cert: *cert });
+    Ok(ServiceReply::RenewalRequested { cert: *cert })
+}
+
+pub fn existing_cert(change_set: &ChangeSet<'_>, cert: &CertId) -> Result<ServiceCert, Abort> {
+    let record = service_cert(change_set.view, cert)?;
+    Ok(record.ok_or(Refusal::UnknownCertificate { cert: *cert })?)
+}
+
+/// Revokes a certificate at an operator's request. Returns `None` if it is not a service's certificate.
+pub(crate) fn revoke_by_operator(
+    change_set: &mut ChangeSet<'_>,
+    cert: &CertId,
+    reason: Reason,
+    by: &SpiffeId,
+) -> Result<Option<Reply>, Abort> {
+    let is_meant = |receipt: &Receipt| receipt.cert == *cert && !receipt.origin.is_own();
+    if let Some(record) = service_cert(change_set.view, cert)? {
+        let is_theft = reason == Reason::KeyCompromise && change_set.has_safe_defaults()?;
+        // The account may still be open although this certificate was revoked for another reason.
+        let has_account = matches!(record.holder, ServiceHolder::Account { .. });
+        if record.revoked.is_none() || !(is_theft && has_account) {
+            revoke_record(change_set, record.clone(), reason)?;
+        }
+        if is_theft {
+            stolen_accounts(change_set, &[record])?;
+        }
+    } else if journal::revoke_by_receipt(change_set, None, reason, is_meant)?.is_empty() {
+        return Ok(None);
+    }
+    change_set.audit(Some(by.clone()), Event::CertRevoked { cert: *cert, reason }, None);
+    let revision = change_set.next_revision();
+    Ok(Some(Reply::Service(ServiceReply::Revoked { cert: *cert, revision })))
+}
+
+pub fn revoke_record(
+    change_set: &mut ChangeSet<'_>,
+    record: ServiceCert,
+    reason: Reason,
+) -> Result<(), Abort> {
+    let cert = record.cert;
+    let key_hash = record.key_hash;
+    if let Some((since, reason)) = record.revoked {
+        let what = format!("certificate {}", cert.serial);
+        return Err(Refusal::AlreadyRevoked { what, since, reason }.into());
+    }
+    revoke_cert(change_set, record, reason);
+    revoke_stolen_keys(change_set, &[key_hash], reason, &[cert])
+}

@@ -1,0 +1,45 @@
+//! Responds to the theft of an ACME client.
+
+use std::collections::BTreeSet;
+
+use certus_pki::{Reason, Sha256};
+
+use super::{AccountId, ServiceCert, ServiceHolder, live_service_certs, revoke_cert, suspend_accounts};
+use crate::decision::{Abort, ChangeSet};
+use crate::suspensions::{self, Credential, Permit};
+use crate::tokens;
+
+/// Responds to the theft of the keys of `stolen`. An ACME client keeps its account key and its token beside them, so
+/// the accounts are suspended, their tokens are closed, and their other certificates are revoked.
+pub(crate) fn stolen_accounts(change_set: &mut ChangeSet<'_>, stolen: &[ServiceCert]) -> Result<(), Abort> {
+    let (view, at) = (change_set.view, change_set.at);
+    let keys: BTreeSet<Sha256> = stolen.iter().map(|cert| cert.key_hash).collect();
+    let live = live_service_certs(view, at)?;
+    let with_key = live.iter().filter(|cert| keys.contains(&cert.key_hash));
+    let exposed: BTreeSet<AccountId> = stolen.iter().chain(with_key).filter_map(account_of).collect();
+    let Some(first) = exposed.first() else { return Ok(()) };
+    let mut open = BTreeSet::new();
+    for account in &exposed {
+        if suspensions::permits(view, Credential::Account(*account), at)? != Permit::Ended {
+            open.insert(*account);
+        }
+    }
+    if !open.is_empty() {
+        suspensions::open_for_account(change_set, first)?;
+        suspend_accounts(change_set, |account| open.contains(&account.id))?;
+    }
+    tokens::close_matching(change_set, |token| exposed.iter().any(|account| account.token == token.id()))?;
+    for cert in live_service_certs(&change_set.after(), at)? {
+        if account_of(&cert).is_some_and(|account| exposed.contains(&account)) {
+            revoke_cert(change_set, cert, Reason::KeyCompromise);
+        }
+    }
+    Ok(())
+}
+
+fn account_of(cert: &ServiceCert) -> Option<AccountId> {
+    match cert.holder {
+        ServiceHolder::Account { account, .. } => Some(account),
+        _ => None,
+    }
+}

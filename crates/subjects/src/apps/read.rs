@@ -1,0 +1,276 @@
+//! Reads ACME accounts, their validations, and the certificates of applications.
+
+use certus_pki::{CertId, KeyType, San, Serial, SerialPart, Sha256, TokenId, UnixTime};
+
+use super::{
+    ACCOUNTS, ACCOUNTS_BY_KEY, AUTHORIZATIONS, AccountId, AuthorizationId, AuthorizationOutcome, NameProof,
+    ORDERS, OrderId, PROOFS, PROVEN_BY, REVOKED_SERVICE_KEYS, SERIES, SERVICE_CERTS, SERVICE_CERTS_BY_EXPIRY,
+    SERVICE_NAMES, SUCCESSORS, SUSPENDED_ACCOUNTS, ServiceAccount, ServiceCert, ServiceHolder,
+    ServiceRequest,
+};
+use crate::issuers::{self, service_issuers};
+use crate::store::{StoreError, View};
+use crate::tables::{Cursor, Page, page, page_of};
+use crate::tokens::SERVICE_TOKENS;
+
+/// A filter for certificates of services. The default selects all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ServiceCertFilter {
+    /// Only certificates that are neither revoked nor expired at this time.
+    pub live_at: Option<UnixTime>,
+    /// Only certificates that no other one has replaced.
+    pub newest: bool,
+    /// Only revoked certificates.
+    pub revoked: bool,
+    /// Only certificates that expire before this time.
+    pub expiring_before: Option<UnixTime>,
+    /// Only certificates with a name that has this prefix.
+    pub prefix: String,
+}
+
+impl ServiceCertFilter {
+    fn matches(&self, cert: &ServiceCert) -> bool {
+        self.live_at.is_none_or(|at| cert.is_live(at))
+            && (!self.newest || cert.replaced_by.is_none())
+            && (!self.revoked || cert.revoked.is_some())
+            && cert.all_names().any(|name| name.starts_with(&self.prefix))
+    }
+}
+
+/// Returns the ACME account with this id, even if it has ended.
+pub fn service_account(view: &dyn View, id: &AccountId) -> Result<Option<ServiceAccount>, StoreError> {
+    ACCOUNTS.at(id).get(view)
+}
+
+/// Returns the ACME account with this key, even if it has ended.
+pub fn service_account_by_key(view: &dyn View, key_hash: &Sha256) -> Result<Option<AccountId>, StoreError> {
+    ACCOUNTS_BY_KEY.at(key_hash).get(view)
+}
+
+/// Lists the ACME accounts by id.
+pub fn service_accounts(
+    view: &dyn View,
+    after: Option<&Cursor>,
+    limit: usize,
+) -> Result<Page<ServiceAccount>, StoreError> {
+    page_of(view, ACCOUNTS, after, limit)
+}
+
+/// Returns the validations of a name by an account.
+pub fn name_proof(view: &dyn View, account: &AccountId, name: &San) -> Result<Option<NameProof>, StoreError> {
+    PROOFS.at((account, name)).get(view)
+}
+
+/// Returns the outcome of an authorization. It is deleted once both the order and the validation have
+/// expired.
+pub fn authorization(
+    view: &dyn View,
+    id: &AuthorizationId,
+) -> Result<Option<AuthorizationOutcome>, StoreError> {
+    AUTHORIZATIONS.at(id).get(view)
+}
+
+/// Returns the authorization in which an account last validated a name.
+pub fn proven_by(
+    view: &dyn View,
+    account: &AccountId,
+    name: &San,
+) -> Result<Option<AuthorizationId>, StoreError> {
+    PROVEN_BY.at((account, name)).get(view)
+}
+
+/// Returns the certificate whose order named the certificate `id` in `replaces` (RFC 9773 §5).
+pub fn service_successor(view: &dyn View, id: &CertId) -> Result<Option<ServiceCert>, StoreError> {
+    match SUCCESSORS.at(id).get(view)? {
+        Some(successor) => service_cert(view, &successor),
+        None => Ok(None),
+    }
+}
+
+/// Returns the certificate of a service with this issuer and serial.
+pub fn service_cert(view: &dyn View, id: &CertId) -> Result<Option<ServiceCert>, StoreError> {
+    SERVICE_CERTS.at(id).get(view)
+}
+
+/// Returns the certificate that was issued for an order.
+pub fn service_cert_of_order(
+    view: &dyn View,
+    account: &AccountId,
+    order: &OrderId,
+) -> Result<Option<ServiceCert>, StoreError> {
+    match ORDERS.at((account, order)).get(view)? {
+        Some(id) => SERVICE_CERTS.at(&id).required(view).map(Some),
+        None => Ok(None),
+    }
+}
+
+/// Returns the certificate that the one for `request` would replace.
+pub(super) fn last_of_series(
+    view: &dyn View,
+    request: &ServiceRequest,
+) -> Result<Option<ServiceCert>, StoreError> {
+    let series = series_key(&request.holder, &request.names, request.public_key.key_type());
+    SERIES.at(series).get(view)?.map_or(Ok(None), |last| service_cert(view, &last))
+}
+
+/// Returns the row key of a series. An entry of a worker has one series, even if its names or its key type
+/// change.
+pub fn series_key(holder: &ServiceHolder, names: &[San], key_type: KeyType) -> Sha256 {
+    let of = |text: String| Sha256::of(text.as_bytes());
+    let holder = match holder {
+        ServiceHolder::Account { account, .. } => format!("account {account}"),
+        ServiceHolder::Manager(manager) => format!("manager {}", manager.id),
+        ServiceHolder::Pod { pod, service_account } => format!("pod {pod} {service_account}"),
+        ServiceHolder::Manual { subject, .. } => format!("manual {}", Sha256::of(subject)),
+        ServiceHolder::Program { node, entry } => return of(format!("program {} {entry}", node.id)),
+        ServiceHolder::Workload { node, workload } => return of(format!("workload {} {workload}", node.id)),
+    };
+    named_series_key(&holder, names, key_type)
+}
+
+/// Returns the row key of the series that all accounts of `token` share.
+pub(super) fn token_series_key(token: &TokenId, request: &ServiceRequest) -> Sha256 {
+    named_series_key(&format!("token {token}"), &request.names, request.public_key.key_type())
+}
+
+fn named_series_key(holder: &str, names: &[San], key_type: KeyType) -> Sha256 {
+    let mut names: Vec<String> = names.iter().map(ToString::to_string).collect();
+    names.sort_unstable();
+    let key_type = match key_type {
+        KeyType::Rsa(_) => "rsa",
+        KeyType::P256 | KeyType::P384 => "ecdsa",
+        KeyType::Ed25519 => "ed25519",
+    };
+    Sha256::of(format!("{holder} {key_type} {}", names.join(" ")).as_bytes())
+}
+
+/// Returns true if a certificate for this key was revoked for `keyCompromise`.
+pub(super) fn is_revoked_service_key(view: &dyn View, key_hash: &Sha256) -> Result<bool, StoreError> {
+    REVOKED_SERVICE_KEYS.at(key_hash).exists(view)
+}
+
+/// Returns the newest certificate with this name, or those whose serial is or matches `name`, at most
+/// `limit`.
+pub fn find_service_certs(view: &dyn View, name: &str, limit: usize) -> Result<Vec<ServiceCert>, StoreError> {
+    for name in name.parse::<San>().iter().map(San::to_string).chain([name.to_owned()]) {
+        if let Some(id) = SERVICE_NAMES.at(&name).get(view)? {
+            return SERVICE_CERTS.at(&id).required(view).map(|cert| vec![cert]);
+        }
+    }
+    let whole = name.parse::<Serial>().ok();
+    let part = SerialPart::read(name);
+    if whole.is_none() && part.is_none() {
+        return Ok(Vec::new());
+    }
+    let mut found = Vec::new();
+    if let Some(serial) = whole {
+        let for_workloads = issuers::node_issuers(view)?.into_iter().map(|issuer| issuer.key_hash);
+        for issuer in service_issuers(view)?.into_iter().map(|issuer| issuer.key_hash).chain(for_workloads) {
+            found.extend(service_cert(view, &CertId { issuer, serial })?);
+        }
+    }
+    if let Some(part) = part.filter(|_| found.is_empty()) {
+        for row in SERVICE_CERTS.span().keys(view) {
+            let row = row?;
+            if part.is_of(&row.cert()?.serial) {
+                found.push(row.required(view)?);
+            }
+            if found.len() >= limit {
+                break;
+            }
+        }
+    }
+    found.truncate(limit);
+    Ok(found)
+}
+
+/// Returns all certificates with this name that are neither revoked nor expired at `now`. The case of a common name
+/// counts, because programs take `Ann` and `ann` for different users.
+pub fn service_certs_called(
+    view: &dyn View,
+    name: &str,
+    now: UnixTime,
+) -> Result<Vec<ServiceCert>, StoreError> {
+    let san = name.parse::<San>().ok();
+    let mut is_known = false;
+    for name in san.iter().map(San::to_string).chain([name.to_owned()]) {
+        is_known |= SERVICE_NAMES.at(&name).exists(view)?;
+    }
+    let mut all = if is_known { live_service_certs(view, now)? } else { Vec::new() };
+    all.retain(|cert| {
+        san.as_ref().is_some_and(|san| cert.names.contains(san))
+            || cert.holder.own_name().is_some_and(|own| own == name)
+    });
+    Ok(all)
+}
+
+/// Returns the valid certificates that have this e-mail address, in any case, as a SAN or as their common name.
+pub fn service_certs_with_address(
+    view: &dyn View,
+    address: &str,
+    now: UnixTime,
+) -> Result<Vec<ServiceCert>, StoreError> {
+    let address = address.to_lowercase();
+    let mut all = live_service_certs(view, now)?;
+    all.retain(|cert| cert.holder.addresses().contains(&address));
+    Ok(all)
+}
+
+/// Returns true if a certificate that is not revoked has replaced `cert`, directly or through others.
+pub fn has_successor(view: &dyn View, cert: &ServiceCert) -> Result<bool, StoreError> {
+    let mut next = cert.replaced_by;
+    while let Some(successor) = next.map(|id| service_cert(view, &id)).transpose()?.flatten() {
+        if successor.revoked.is_none() {
+            return Ok(true);
+        }
+        next = successor.replaced_by;
+    }
+    Ok(false)
+}
+
+/// Lists certificates of services by expiry, earliest first. A page reads a limited number of rows, so one with a
+/// cursor may be short.
+pub fn service_certs(
+    view: &dyn View,
+    filter: &ServiceCertFilter,
+    after: Option<&Cursor>,
+    limit: usize,
+) -> Result<Page<ServiceCert>, StoreError> {
+    let span = SERVICE_CERTS_BY_EXPIRY.span().between(filter.live_at, filter.expiring_before);
+    page(view, &[span], after, limit, |row, _| {
+        Ok(Some(SERVICE_CERTS.at(row.cert()?).required(view)?).filter(|cert| filter.matches(cert)))
+    })
+}
+
+/// Returns true if the cluster has ever made a token for services, or a certificate for one.
+pub fn serves_services(view: &dyn View) -> Result<bool, StoreError> {
+    Ok(!SERVICE_TOKENS.span().is_empty(view)? || !SERVICE_CERTS.span().is_empty(view)?)
+}
+
+/// Returns the time at which an account was suspended; `None` if it is not suspended.
+pub fn suspended_since(view: &dyn View, account: &AccountId) -> Result<Option<UnixTime>, StoreError> {
+    Ok(SUSPENDED_ACCOUNTS.at(account).get(view)?.map(|since| since.at))
+}
+
+/// Returns the accounts that were suspended and not confirmed, also those that have ended since.
+pub fn suspended_accounts(view: &dyn View) -> Result<Vec<AccountId>, StoreError> {
+    let mut accounts = Vec::new();
+    for row in SUSPENDED_ACCOUNTS.span().keys(view) {
+        accounts.extend(ACCOUNTS.raw(row?.suffix()).get(view)?.map(|account| account.id));
+    }
+    Ok(accounts)
+}
+
+/// Returns the service certificates that are neither revoked nor expired at `now`.
+pub fn live_service_certs(view: &dyn View, now: UnixTime) -> Result<Vec<ServiceCert>, StoreError> {
+    let mut live = Vec::new();
+    for row in SERVICE_CERTS_BY_EXPIRY.span().since(now).keys(view) {
+        live.extend(service_cert(view, &row?.cert()?)?.filter(|cert| cert.is_live(now)));
+    }
+    Ok(live)
+}
+
+/// Returns the ACME accounts that were not deactivated.
+pub fn accounts(view: &dyn View) -> Result<Vec<ServiceAccount>, StoreError> {
+    ACCOUNTS.span().filter(view, |account| account.deactivated_at.is_none())
+}

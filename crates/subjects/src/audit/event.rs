@@ -1,0 +1,258 @@
+//! The audit log's records, and the events of the first features.
+
+use std::net::IpAddr;
+
+use certus_pki::{
+    CertId, ClusterName, Directive, Epoch, ErrorCode, Grant, Lifetime, NodeId, PublicUrl, Reason, Role,
+    Sha256, SpiffeId, TokenId, UnixTime,
+};
+
+use super::{LifeCycleEvent, ServiceEvent};
+use crate::format::Persist;
+use crate::settings::Setting;
+
+/// An authenticated change of the state, or a refused attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x16, fixed(at), appended(from))]
+pub struct AuditRecord {
+    /// The record's number; the first is 1.
+    pub number: u64,
+    /// The time.
+    pub at: UnixTime,
+    /// SHA-256 of the previous record; zeros for the first one.
+    pub previous: Sha256,
+    /// The requesting identity; `None` if a token authorised the request.
+    pub by: Option<SpiffeId>,
+    /// The change or the attempt.
+    pub event: Event,
+    /// The error code if it was refused.
+    pub refused: Option<ErrorCode>,
+    /// The address from which it was requested; `None` if a manager acted by itself, and in records of older
+    /// versions.
+    pub from: Option<IpAddr>,
+}
+
+/// The subject of an audit record.
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[repr(u8)]
+pub enum Event {
+    /// The cluster was initialised.
+    Initialised {
+        /// The cluster's name.
+        cluster: ClusterName,
+        /// The key of the cluster's root.
+        root: Sha256,
+    } = 1,
+    /// A token was created.
+    TokenCreated {
+        /// The token.
+        token: TokenId,
+        /// The role that the token admits.
+        role: Role,
+        /// The only id that the token admits.
+        id: Option<NodeId>,
+        /// The grant of its clients.
+        grant: Grant,
+        /// The number of uses that the token allows.
+        uses: u32,
+    } = 2,
+    /// A token was revoked.
+    TokenRevoked {
+        /// The token.
+        token: TokenId,
+    } = 3,
+    /// A node joined.
+    Joined {
+        /// The node.
+        node: SpiffeId,
+        /// The token the node used.
+        token: TokenId,
+        /// The node's certificate.
+        cert: CertId,
+        /// The number of revoked certificates of the replaced node.
+        replaced: u32,
+    } = 4,
+    /// A node renewed.
+    Renewed {
+        /// The certificate with which the node renewed.
+        from: CertId,
+        /// The new certificate; `None` if the renewal was refused.
+        cert: Option<CertId>,
+    } = 5,
+    /// A node was revoked.
+    NodeRevoked {
+        /// The node.
+        node: SpiffeId,
+        /// The reason.
+        reason: Reason,
+    } = 6,
+    /// A certificate was revoked.
+    CertRevoked {
+        /// The certificate.
+        cert: CertId,
+        /// The reason.
+        reason: Reason,
+    } = 7,
+    /// A manager got its member number and its issuer.
+    ManagerRegistered {
+        /// The node.
+        node: SpiffeId,
+        /// The manager's member number; zero if it was refused.
+        member: u64,
+    } = 10,
+    /// A manager set its address.
+    ManagerAddressSet {
+        /// The manager.
+        node: SpiffeId,
+    } = 11,
+    /// A learner is to become a voter.
+    ManagerPromoted {
+        /// The manager.
+        node: SpiffeId,
+    } = 12,
+    /// A manager was removed.
+    ManagerRemoved {
+        /// The manager.
+        node: SpiffeId,
+        /// True if the manager's keys may have leaked.
+        compromised: bool,
+    } = 13,
+    /// The issuers of a removed manager were distrusted.
+    IssuersDistrusted {
+        /// The manager's former member number.
+        member: u64,
+    } = 14,
+    /// A node got a directive.
+    Directed {
+        /// The node.
+        node: SpiffeId,
+        /// The directive.
+        directive: Directive,
+    } = 8,
+    /// An issuer was added.
+    IssuerAdded {
+        /// SHA-256 of its certificate.
+        fingerprint: Sha256,
+    } = 9,
+    /// The root's key was taken offline.
+    RootTakenOffline {
+        /// The root's key.
+        root: Sha256,
+    } = 30,
+    /// The root's key was brought back.
+    RootBroughtOnline {
+        /// The root's key.
+        root: Sha256,
+    } = 31,
+    /// A new root signs.
+    RootReplaced {
+        /// The former root's key.
+        from: Sha256,
+        /// The new root's key.
+        to: Sha256,
+        /// True if the former root was compromised, and is no longer trusted.
+        compromised: bool,
+    } = 40,
+    /// The former root is no longer trusted.
+    RootRotationFinished {
+        /// The root that signs.
+        root: Sha256,
+    } = 41,
+    /// The former root signs again.
+    RootRotationUndone {
+        /// The root that is no longer trusted.
+        root: Sha256,
+    } = 42,
+    /// Certificates of a CA outside the cluster are accepted.
+    CaAdopted {
+        /// The adopted CA's root's key.
+        root: Sha256,
+        /// The number of its certificates on record.
+        certs: u64,
+    } = 45,
+    /// The cluster publishes the CRL of an adopted CA.
+    AdoptedListPublished {
+        /// The CA's key.
+        ca: Sha256,
+        /// True if the cluster has that key.
+        has_key: bool,
+    } = 44,
+    /// Certificates of the adopted CA are no longer accepted.
+    AdoptedCaDistrusted {
+        /// The adopted CA's root's key; `None` if there was none.
+        root: Option<Sha256>,
+    } = 46,
+    /// A worker renewed with an expired certificate.
+    RenewedAfterExpiry {
+        /// The expired certificate.
+        from: CertId,
+        /// The new certificate.
+        cert: CertId,
+        /// The time at which the old certificate expired.
+        expired_at: UnixTime,
+    } = 47,
+    /// The cluster's policy was changed.
+    PolicyChanged {
+        /// See [`Policy::recover_within`].
+        recover_within: Lifetime,
+        /// See [`Policy::forget_after`].
+        forget_after: Option<Lifetime>,
+    } = 48,
+    /// The cluster's policy was changed, since the feature `safe-defaults`.
+    PolicySet(Vec<Setting>) = 55,
+    /// The cluster publishes its revocation lists elsewhere.
+    PublicUrlChanged {
+        /// The address in later certificates; `None` if they have none.
+        url: Option<PublicUrl>,
+    } = 54,
+    /// An operator's grant was changed.
+    GrantChanged {
+        /// The operator.
+        node: SpiffeId,
+        /// The operator's new grant.
+        grant: Grant,
+    } = 49,
+    /// The cluster was restored from a backup.
+    Restored {
+        /// The time at which the backup was made.
+        made_at: UnixTime,
+        /// The epoch of the backup.
+        from: Epoch,
+        /// The first epoch afterwards.
+        to: Epoch,
+        /// The number of revoked tokens.
+        tokens: u64,
+    } = 50,
+    /// The cluster was recovered from one manager.
+    Recovered {
+        /// The last epoch of that manager.
+        from: Epoch,
+        /// The first epoch afterwards.
+        to: Epoch,
+    } = 51,
+    /// A feature is in use from now on.
+    FeatureUsed {
+        /// The feature's name.
+        feature: String,
+    } = 60,
+    /// A single manager was started.
+    Resumed {
+        /// The manager's last epoch.
+        from: Epoch,
+        /// The epoch at which it continues.
+        to: Epoch,
+    } = 53,
+    /// An unknown certificate was revoked.
+    UnrecordedRevoked {
+        /// The certificate.
+        cert: CertId,
+        /// The node that the certificate claimed to belong to.
+        node: SpiffeId,
+        /// The reason.
+        reason: Reason,
+    } = 52,
+    /// A change concerning services.
+    Service(ServiceEvent) = 80,
+    /// An event that needs the feature `life-cycle`.
+    LifeCycle(LifeCycleEvent) = 90,
+}

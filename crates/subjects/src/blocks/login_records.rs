@@ -1,0 +1,64 @@
+//! The persisted records that say which client of a provider gets user names, and with which scopes.
+//!
+//! A login proves that an account lacks a claim only for its own client and scopes.
+
+use std::fmt;
+
+use certus_pki::{Sha256, escape};
+
+use super::AddressClaims;
+use crate::format::Persist;
+use crate::rules::{LoginClient, TokenSubject};
+
+/// The user names that one client gets.
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x6f)]
+pub struct NameSource {
+    /// The client. Its id is empty if only an operator has said that the provider has the claims.
+    pub client: LoginClient,
+    /// The claims for user names in which it has got addresses. The set only grows.
+    pub claims: AddressClaims,
+    /// True if it only may get them. Other clients heed that once no rule has its scopes.
+    pub is_presumed: bool,
+}
+
+impl NameSource {
+    /// Returns true if `known` has all that this source says.
+    pub fn is_among(&self, known: &[NameSource]) -> bool {
+        known.iter().any(|one| one.id() == self.id() && one.claims.covers(self.claims))
+    }
+
+    /// Returns the id of its row, which does not depend on `claims`.
+    pub(crate) fn id(&self) -> Sha256 {
+        let LoginClient { issuer, id, scopes } = &self.client;
+        Sha256::of(format!("{issuer}\0{id}\0{}\0{}", scopes.join(" "), self.is_presumed).as_bytes())
+    }
+}
+
+impl fmt::Display for NameSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = if self.is_presumed { "may send" } else { "sends" };
+        let claims = self.claims.names().join(" and ");
+        if self.client.id.is_empty() {
+            return write!(f, "`block add --as` named {claims}, which this client has never received");
+        }
+        write!(f, "{} {verb} {claims} to {}", escape::line(&self.client.issuer), self.client)
+    }
+}
+
+/// The claims that a login has lacked, and that counted as shown because its client had got all claims.
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+pub struct Absence {
+    /// The login's client.
+    pub client: LoginClient,
+    /// The claims; may be empty.
+    pub claims: AddressClaims,
+}
+
+/// The different absences of a subject's logins, that of the last login first.
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x70)]
+pub struct Absences {
+    pub subject: TokenSubject,
+    pub all: Vec<Absence>,
+}

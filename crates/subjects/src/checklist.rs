@@ -1,0 +1,11 @@
+//! The checklist: the tasks that an incident, a restore or a root rotation leaves to operators.
+
+mod read;
+mod records;
+mod rows;
+mod write;
+
+pub use read::*;
+pub use records::*;
+pub use rows::*;
+pub use write::*;

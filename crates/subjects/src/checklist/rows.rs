@@ -1,0 +1,9 @@
+//! The rows of the checklist.
+
+use super::OpenTask;
+use crate::tables::{Slash, rows};
+
+rows! {
+    /// By name, and by whether the cause is planned.
+    TASKS[Slash<String>, bool]: OpenTask = "task/";
+}

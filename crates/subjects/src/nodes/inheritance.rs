@@ -1,0 +1,47 @@
+//! Reads what a token that replaces a node keeps of that node.
+
+use certus_pki::{Grant, Role, San, SpiffeId, UnixTime};
+
+use super::{NodeState, node};
+use crate::rules::admission;
+use crate::store::{StoreError, View};
+use crate::tokens::{CreateToken, Terms, terms_and_names};
+use crate::{cluster, journal, roots};
+
+/// The names, terms and grant that pass from a node to its replacement.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Inheritance {
+    /// The names that the node would get at its next renewal.
+    pub sans: Vec<San>,
+    /// The terms of the node's token.
+    pub terms: Terms,
+    /// The grant of an operator who could have kept it. A revocation, the end of a login by a rule and a restore each take
+    /// a grant away, so an admin must give it anew.
+    pub grant: Option<Grant>,
+}
+
+/// Returns what `create` keeps of the node that it replaces. That is never more than its creator could give by name.
+pub fn inheritance(view: &dyn View, at: UnixTime, create: &CreateToken) -> Result<Inheritance, StoreError> {
+    let (Some(id), Some(cluster)) =
+        (create.id.clone().filter(|_| create.replace), cluster::cluster_state(view)?)
+    else {
+        return Ok(Inheritance::default());
+    };
+    let identity = SpiffeId { cluster: cluster.name.clone(), role: create.role, id };
+    let Some(former) = node(view, &identity)? else { return Ok(Inheritance::default()) };
+    let (mut terms, mut sans) = terms_and_names(view, former.admitted_by, &former.sans)?;
+    if create.role != Role::Manager && !sans.is_empty() {
+        let limits = roots::name_limits(view, at)?;
+        sans.retain(|name| limits.check(name).is_ok());
+    }
+    let may_give = journal::acting_grant(view, &create.by)?;
+    if may_give < Grant::Admin {
+        terms.leaf_lifetime =
+            terms.leaf_lifetime.filter(|lifetime| *lifetime <= cluster.lifetime_of(create.role));
+    }
+    let is_lasting = create.role == Role::Client
+        && former.state == NodeState::Active
+        && admission(view, &identity)?.is_none()
+        && !journal::is_unconfirmed(view, &former)?;
+    Ok(Inheritance { sans, terms, grant: is_lasting.then(|| former.grant.min(may_give)) })
+}

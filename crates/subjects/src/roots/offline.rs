@@ -1,0 +1,97 @@
+//! Takes the root's key offline, and brings it back online.
+//!
+//! The key is encrypted and never decrypted here: the manager that proposes the command has verified it.
+
+use certus_pki::{Certificate, Sha256, SpiffeId};
+
+use super::{ROOTS, RootRecord, root_rotation, set_data_key};
+use crate::audit::Event;
+use crate::cluster::replay;
+use crate::decision::{Abort, ChangeSet, Refusal, Reply};
+use crate::issuers::{self, IssuerPurpose, IssuerState, IssuerView};
+use crate::limits::ROOT_KEY_SEALED_MAX;
+
+pub fn take_offline(change_set: &mut ChangeSet<'_>, root: &Sha256, by: &SpiffeId) -> Result<Reply, Abort> {
+    change_set.require_active(by)?;
+    let record = active_root(change_set, root)?;
+    let rotation = root_rotation(change_set.view)?;
+    let replaced = rotation.and_then(|rotation| rotation.replaced);
+    let replaced = replaced.map(|key| super::root(change_set.view, &key)).transpose()?.flatten();
+    if replaced.is_some_and(|former| !former.is_offline()) {
+        // The former root's key would stay, and without it the rotation could not be undone.
+        let expected = "a finished root rotation".to_owned();
+        return Err(Refusal::RotationState { expected, actual: "an unfinished one".to_owned() }.into());
+    }
+    if record.is_offline() {
+        return Err(Refusal::RootOffline { root: *root }.into());
+    }
+    if replay::has_life_cycle(&change_set.cluster) {
+        require_service_issuers_below(change_set, &record.key_id())?;
+    }
+    put(change_set, RootRecord { key_sealed: Vec::new(), ..record });
+    issuers::unshare_keys_for_nodes(change_set)?;
+    change_set.audit(Some(by.clone()), Event::RootTakenOffline { root: *root }, None);
+    Ok(Reply::RootTakenOffline { root: *root })
+}
+
+/// Checks that the issuers for services are signed by the root with this key identifier.
+///
+/// Each manager has its issuer for services signed
+/// again after a rotation. Without the root's key, one that has not done so yet would go on issuing below a
+/// root that nobody trusts.
+fn require_service_issuers_below(change_set: &ChangeSet<'_>, root: &[u8]) -> Result<(), Abort> {
+    let mut issuers = issuers::all_issuers(change_set.view, change_set.at)?;
+    issuers
+        .retain(|issuer| issuer.purpose == IssuerPurpose::Services && issuer.state == IssuerState::Signing);
+    let is_below = |issuer: &IssuerView| {
+        let root_id = Certificate::from_der(&issuer.der).ok().and_then(|issuer| issuer.authority_key_id);
+        root_id.as_deref() == Some(root)
+    };
+    let has_none = |manager: &&SpiffeId| {
+        !issuers.iter().any(|issuer| issuer.manager.as_ref() == Some(manager) && is_below(issuer))
+    };
+    match issuers.iter().filter_map(|issuer| issuer.manager.as_ref()).find(has_none) {
+        Some(manager) => {
+            let expected =
+                "every manager running, with its intermediate CA for applications signed by this root"
+                    .to_owned();
+            Err(Refusal::RotationState {
+                expected,
+                actual: format!("the intermediate CA of {}, signed by another root", manager.id),
+            }
+            .into())
+        }
+        None => Ok(()),
+    }
+}
+
+pub fn bring_online(
+    change_set: &mut ChangeSet<'_>,
+    root: &Sha256,
+    key_sealed: &[u8],
+    by: &SpiffeId,
+) -> Result<Reply, Abort> {
+    change_set.require_active(by)?;
+    let record = active_root(change_set, root)?;
+    if !record.is_offline() {
+        return Err(Refusal::RootOnline { root: *root }.into());
+    }
+    if key_sealed.is_empty() || key_sealed.len() > ROOT_KEY_SEALED_MAX {
+        let what = "encrypted root key";
+        let allowed = format!("1 to {ROOT_KEY_SEALED_MAX} bytes");
+        return Err(Refusal::out_of_bounds(what, allowed, key_sealed.len()).into());
+    }
+    put(change_set, RootRecord { key_sealed: key_sealed.to_vec(), ..record });
+    set_data_key(change_set, root)?;
+    change_set.audit(Some(by.clone()), Event::RootBroughtOnline { root: *root }, None);
+    Ok(Reply::RootBroughtOnline { root: *root })
+}
+
+fn active_root(change_set: &ChangeSet<'_>, root: &Sha256) -> Result<RootRecord, Abort> {
+    let record = super::root(change_set.view, root)?.filter(|record| record.active);
+    Ok(record.ok_or(Refusal::RootNotActive { actual: *root })?)
+}
+
+fn put(change_set: &mut ChangeSet<'_>, record: RootRecord) {
+    change_set.put(ROOTS.at(record.key_hash), &record);
+}

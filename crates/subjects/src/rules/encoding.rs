@@ -1,0 +1,114 @@
+//! The persisted encoding of an admission rule. A rule without the feature `rule-options` has the bytes of its first release.
+
+use certus_pki::Sha256;
+
+use super::{AdmissionRule, Condition, Login};
+use crate::format::{Malformed, Persist, Reader, Writer};
+
+impl Persist for AdmissionRule {
+    fn write(&self, out: &mut Writer) {
+        self.name.write(out);
+        out.bytes(self.issuer.as_str().as_bytes());
+        write_text(self.roots.as_deref(), out);
+        write_text(self.keys.as_deref(), out);
+        self.audience.write(out);
+        write_login(self.login.as_ref(), out);
+        self.claims.write(out);
+        self.token_lifetime_max.write(out);
+        self.role.write(out);
+        self.grant.write(out);
+        write_text(self.id.as_deref(), out);
+        self.names.write(out);
+        self.lifetime.write(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(AdmissionRule {
+            name: Persist::read(from)?,
+            issuer: from.text("an issuer")?.into(),
+            roots: read_text(from)?,
+            keys: read_text(from)?,
+            audience: Persist::read(from)?,
+            login: read_login(from)?,
+            claims: Persist::read(from)?,
+            token_lifetime_max: Persist::read(from)?,
+            role: Persist::read(from)?,
+            grant: Persist::read(from)?,
+            id: read_text(from)?,
+            names: Persist::read(from)?,
+            lifetime: Persist::read(from)?,
+        })
+    }
+}
+
+impl Persist for Condition {
+    fn write(&self, out: &mut Writer) {
+        self.claim.write(out);
+        self.values.join(SEPARATOR).write(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let claim = String::read(from)?;
+        Ok(Condition { claim, values: from.text("a value")?.split(SEPARATOR).map(str::to_owned).collect() })
+    }
+}
+
+impl AdmissionRule {
+    /// Returns the hash by which an entry of the journal recognises this text.
+    pub fn content(&self) -> Sha256 {
+        let mut out = Writer::default();
+        self.write(&mut out);
+        Sha256::of(&out.into_bytes())
+    }
+}
+
+/// Stands between the values of a condition. No value has a control character.
+const SEPARATOR: &str = "\n";
+
+/// The tags of a rule's login.
+const NO_LOGIN: u8 = 0;
+
+const LOGIN: u8 = 1;
+
+const LOGIN_WITH_REDIRECTS: u8 = 2;
+
+const LOGIN_WITH_ALL_USER_NAMES: u8 = 3;
+
+/// An empty text stands for `None`.
+fn write_text(text: Option<&str>, out: &mut Writer) {
+    out.bytes(text.unwrap_or_default().as_bytes());
+}
+
+fn read_text(from: &mut Reader<'_>) -> Result<Option<String>, Malformed> {
+    Ok(Some(String::read(from)?).filter(|text| !text.is_empty()))
+}
+
+fn write_login(login: Option<&Login>, out: &mut Writer) {
+    let Some(Login { client_secret, scopes, redirects, has_all_user_names }) = login else {
+        return out.byte(NO_LOGIN);
+    };
+    let tag = match (has_all_user_names, redirects.is_empty()) {
+        (true, _) => LOGIN_WITH_ALL_USER_NAMES,
+        (false, false) => LOGIN_WITH_REDIRECTS,
+        (false, true) => LOGIN,
+    };
+    out.byte(tag);
+    client_secret.write(out);
+    scopes.write(out);
+    if tag != LOGIN {
+        redirects.write(out);
+    }
+}
+
+fn read_login(from: &mut Reader<'_>) -> Result<Option<Login>, Malformed> {
+    match from.byte("a login")? {
+        NO_LOGIN => Ok(None),
+        tag @ (LOGIN | LOGIN_WITH_REDIRECTS | LOGIN_WITH_ALL_USER_NAMES) => Ok(Some(Login {
+            client_secret: Persist::read(from)?,
+            scopes: Persist::read(from)?,
+            redirects: if tag == LOGIN { Vec::new() } else { Persist::read(from)? },
+            has_all_user_names: tag == LOGIN_WITH_ALL_USER_NAMES,
+        })),
+        actual => Err(Malformed::UnknownTag { what: "login", actual }),
+    }
+}

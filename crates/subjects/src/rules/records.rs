@@ -1,0 +1,335 @@
+//! The rules that admit nodes by the tokens of OpenID Connect issuers and of Kubernetes, and what they have admitted.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use certus_pki::jwt::{JwtKey, JwtKeys};
+use certus_pki::{Feature, Grant, Lifetime, NodeId, Role, Sha256, SpiffeId, UnixTime, defaults, escape};
+
+use crate::cluster::ClusterState;
+use crate::format::Persist;
+
+/// A rule that admits the tokens of one issuer by their claims.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdmissionRule {
+    /// The rule's name.
+    pub name: NodeId,
+    /// The issuer of its tokens.
+    pub issuer: RuleIssuer,
+    /// The roots of the issuer's server in PEM, unless they are those of the system.
+    pub roots: Option<String>,
+    /// A fixed JWK set, unless the managers fetch the issuer's keys.
+    pub keys: Option<String>,
+    /// The value that `aud` must contain. For people, that is the client id.
+    pub audience: String,
+    /// Set if people log in by this rule.
+    pub login: Option<Login>,
+    /// The conditions that must all hold.
+    pub claims: Vec<Condition>,
+    /// The longest lifetime of a token.
+    pub token_lifetime_max: Lifetime,
+    /// Worker or client.
+    pub role: Role,
+    /// The grant of a client.
+    pub grant: Grant,
+    /// The pattern of ids, with claims in braces. `None` for pods, whose id is `POD.NAMESPACE`.
+    pub id: Option<String>,
+    /// The patterns of a worker's DNS names and addresses.
+    pub names: Vec<String>,
+    /// The lifetime of certificates, unless it is the default.
+    pub lifetime: Option<Lifetime>,
+}
+
+/// The issuer of a rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RuleIssuer {
+    /// The managers' own Kubernetes.
+    Pods,
+    /// An OpenID Connect issuer, as in the claim `iss`.
+    Oidc(String),
+}
+
+impl RuleIssuer {
+    const PODS: &str = "kubernetes";
+
+    /// Returns the issuer's name in records and in the protocol.
+    pub fn as_str(&self) -> &str {
+        match self {
+            RuleIssuer::Pods => RuleIssuer::PODS,
+            RuleIssuer::Oidc(url) => url,
+        }
+    }
+
+    /// Returns the subject `sub` of this issuer.
+    pub fn subject(&self, sub: &str) -> TokenSubject {
+        TokenSubject { issuer: self.as_str().to_owned(), sub: sub.to_owned() }
+    }
+}
+
+impl From<&str> for RuleIssuer {
+    fn from(name: &str) -> RuleIssuer {
+        if name == RuleIssuer::PODS { RuleIssuer::Pods } else { RuleIssuer::Oidc(name.to_owned()) }
+    }
+}
+
+/// A claim, and the values of which it must have one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Condition {
+    /// The claim's name, its path with dots, or a JSON pointer.
+    pub claim: String,
+    /// The allowed values. Each may end in `*`.
+    pub values: Vec<String>,
+}
+
+impl Condition {
+    /// Returns a condition with one value.
+    pub fn new(claim: &str, value: &str) -> Condition {
+        Condition { claim: claim.to_owned(), values: vec![value.to_owned()] }
+    }
+
+    /// Returns true if `value` is allowed.
+    pub fn allows(&self, value: &str) -> bool {
+        self.values
+            .iter()
+            .any(|own| own.strip_suffix('*').map_or(own == value, |start| value.starts_with(start)))
+    }
+
+    /// Returns the allowed values as one text.
+    pub fn expected(&self) -> String {
+        self.values.join(" or ")
+    }
+
+    fn includes(&self, other: &Condition) -> bool {
+        self.claim == other.claim && other.values.iter().all(|value| self.values.contains(value))
+    }
+}
+
+/// What `certus login --sso` needs beside the issuer and the client id. Everybody may read it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Login {
+    /// The secret that some providers demand even of public clients.
+    pub client_secret: String,
+    /// The scopes to request beside `openid`; empty for the usual ones.
+    pub scopes: Vec<String>,
+    /// The redirect URIs to try in turn; empty for the default.
+    pub redirects: Vec<String>,
+    /// True if an admin states that no other client or scope gets a user name that these logins lack.
+    pub has_all_user_names: bool,
+}
+
+impl Login {
+    /// Returns those of `scopes` whose claims OpenID Connect Core does not define. Each may have a user name.
+    pub fn custom_scopes(scopes: &[String]) -> impl Iterator<Item = &str> {
+        let all = scopes.iter().flat_map(|scope| scope.split_whitespace());
+        all.filter(|scope| !["openid", "offline_access", "email", "profile"].contains(scope))
+    }
+}
+
+impl AdmissionRule {
+    /// Returns the client of a login by this rule, with the scopes that those of `rules` name which share it.
+    pub fn client_among<'a>(&self, rules: impl IntoIterator<Item = &'a AdmissionRule>) -> LoginClient {
+        let scopes = self.logins_among(rules).flat_map(|login| Login::custom_scopes(&login.scopes));
+        LoginClient {
+            issuer: self.issuer.as_str().to_owned(),
+            id: self.audience.clone(),
+            scopes: BTreeSet::from_iter(scopes).into_iter().map(str::to_owned).collect(),
+        }
+    }
+
+    /// Returns true if a login by this rule also asks for the default scopes, because one of `rules` with its client names none.
+    pub fn has_default_scopes_among<'a>(&self, rules: impl IntoIterator<Item = &'a AdmissionRule>) -> bool {
+        self.logins_among(rules).any(|login| login.scopes.is_empty())
+    }
+
+    fn logins_among<'a>(
+        &self,
+        rules: impl IntoIterator<Item = &'a AdmissionRule>,
+    ) -> impl Iterator<Item = &'a Login> {
+        let of_client =
+            rules.into_iter().filter(|rule| rule.issuer == self.issuer && rule.audience == self.audience);
+        of_client.flat_map(|rule| &rule.login)
+    }
+
+    /// Returns [`Login::has_all_user_names`].
+    pub fn has_all_user_names(&self) -> bool {
+        self.login.as_ref().is_some_and(|login| login.has_all_user_names)
+    }
+
+    /// The end of the pattern of ids if many nodes share a subject. Each node has its own text in the place of `*`.
+    pub const SHARED: &str = "_*";
+
+    /// Returns the id of the rule with this name, for a [`Credential`](crate::suspensions::Credential).
+    pub fn id_of(name: &NodeId) -> Sha256 {
+        Sha256::of(name.as_str().as_bytes())
+    }
+
+    /// Returns true if the rule admits pods.
+    pub fn is_for_pods(&self) -> bool {
+        self.issuer == RuleIssuer::Pods
+    }
+
+    /// Returns true if many nodes may have the same subject, and the same token.
+    pub fn is_shared(&self) -> bool {
+        self.id.as_ref().is_some_and(|id| id.ends_with(AdmissionRule::SHARED))
+    }
+
+    /// Returns the feature without which a manager cannot read or enforce this rule.
+    pub fn feature(&self) -> Feature {
+        let has_options = self.is_shared()
+            || self.claims.iter().any(|condition| condition.values.len() > 1)
+            || self
+                .login
+                .as_ref()
+                .is_some_and(|login| !login.redirects.is_empty() || login.has_all_user_names);
+        if has_options { Feature::RuleOptions } else { Feature::AdmissionRules }
+    }
+
+    /// Returns the lifetime of the certificates by this rule. It is never longer than the cluster's.
+    pub fn lifetime_in(&self, cluster: &ClusterState) -> Lifetime {
+        let usual = match (self.role, &self.login) {
+            (Role::Client, Some(_)) => defaults::RULE_PERSON_LIFETIME,
+            (Role::Client, None) => defaults::RULE_PROGRAM_LIFETIME,
+            _ => defaults::RULE_WORKER_LIFETIME,
+        };
+        self.lifetime.unwrap_or(usual).min(cluster.lifetime_of(self.role))
+    }
+
+    /// Returns true if this rule may refuse a subject that `former` has admitted, or gives it fewer names.
+    pub(crate) fn is_narrower_than(&self, former: &AdmissionRule) -> bool {
+        (&self.issuer, &self.audience, self.role) != (&former.issuer, &former.audience, former.role)
+            || !self.claims.iter().all(|own| former.claims.iter().any(|other| own.includes(other)))
+            || !former.names.iter().all(|name| self.names.contains(name))
+    }
+
+    /// Returns true if this rule plainly admits all that `other` does, and gives them no less.
+    pub(crate) fn includes(&self, other: &AdmissionRule, cluster: &ClusterState) -> bool {
+        let AdmissionRule { keys, claims, token_lifetime_max, grant, names, lifetime, .. } = other.clone();
+        // Redirect URIs grant nothing.
+        let redirects = other.login.iter().flat_map(|login| login.redirects.clone()).collect();
+        let has_all_user_names = self.has_all_user_names() && other.has_all_user_names();
+        let login = self.login.clone().map(|login| Login { redirects, has_all_user_names, ..login });
+        self.claims.iter().all(|own| claims.iter().any(|other| own.includes(other)))
+            && names.iter().all(|name| self.names.contains(name))
+            && self.token_lifetime_max >= token_lifetime_max
+            && self.grant >= grant
+            && (self.keys == keys
+                || self.keys.as_ref().zip(keys.as_ref()).is_some_and(|(own, other)| has_keys(own, other)))
+            && self.lifetime_in(cluster) >= other.lifetime_in(cluster)
+            && *other
+                == AdmissionRule {
+                    keys,
+                    login,
+                    claims,
+                    token_lifetime_max,
+                    grant,
+                    names,
+                    lifetime,
+                    ..self.clone()
+                }
+    }
+}
+
+/// A rule on record.
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x59, events(set_at, suspended_at))]
+pub struct RuleRecord {
+    /// The rule.
+    pub rule: AdmissionRule,
+    /// The number of the audit record that has set it. Each change gives another.
+    pub version: u64,
+    /// The admin who has set it.
+    pub by: SpiffeId,
+    /// The time of that command.
+    pub set_at: UnixTime,
+    /// The start of its suspension after a compromise.
+    pub suspended_at: Option<UnixTime>,
+}
+
+/// The subject of a token. Its issuer and `sub` together never mean another one.
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x6c)]
+pub struct TokenSubject {
+    /// The rule's issuer.
+    pub issuer: String,
+    /// The token's `sub`.
+    pub sub: String,
+}
+
+/// The origin of a node that a rule has admitted.
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x5a)]
+pub struct Admission {
+    /// The rule that gave it its newest certificate; `None` for a service account in a manager's options.
+    pub rule: Option<NodeId>,
+    /// The subject of its tokens.
+    pub subject: TokenSubject,
+    /// True if the node was revoked with its rule or with all operators. That does not block its subject.
+    pub is_released: bool,
+}
+
+impl Admission {
+    /// Returns true if the node is a pod.
+    pub fn is_pod(&self) -> bool {
+        self.subject.issuer == RuleIssuer::PODS
+    }
+}
+
+/// The key that has used a token to join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x5b)]
+pub struct UsedToken {
+    pub cert: certus_pki::CertId,
+}
+
+/// The client of an OpenID provider by which people log in.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Persist)]
+pub struct LoginClient {
+    /// The provider.
+    pub issuer: String,
+    /// The client id.
+    pub id: String,
+    /// The custom scopes of its rules, sorted.
+    pub scopes: Vec<String>,
+}
+
+impl LoginClient {
+    /// The one default scope that OpenID Connect Core does not define. Providers need not grant it.
+    pub const GROUPS: &str = "groups";
+
+    /// Adds the scope [`Self::GROUPS`] if `has_it`.
+    #[must_use]
+    pub fn with_groups(mut self, has_it: bool) -> LoginClient {
+        self.scopes.extend(has_it.then(|| Self::GROUPS.to_owned()));
+        self.scopes.sort_unstable();
+        self.scopes.dedup();
+        self
+    }
+
+    /// Returns true if this client has the provider and all scopes of `other`.
+    pub(crate) fn has_scopes_of(&self, other: &LoginClient) -> bool {
+        self.issuer == other.issuer && other.scopes.iter().all(|scope| self.scopes.contains(scope))
+    }
+
+    /// Returns true if this client gets every claim that `other` gets.
+    pub(crate) fn covers(&self, other: &LoginClient) -> bool {
+        self.id == other.id && self.has_scopes_of(other)
+    }
+}
+
+impl fmt::Display for LoginClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the client {}", escape::line(&self.id))?;
+        if !self.scopes.is_empty() {
+            write!(f, " with the scope {}", escape::line(&self.scopes.join(",")))?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns true if the key set `own` has every key of `other`, with the same ids and algorithm.
+fn has_keys(own: &str, other: &str) -> bool {
+    let (Ok(own), Ok(other)) = (JwtKeys::read(own, None), JwtKeys::read(other, None)) else { return false };
+    let described = |key: &JwtKey| (key.ids().to_vec(), JwtKeys::new(vec![key.clone()]).to_jwks());
+    let own = Vec::from_iter(own.keys().iter().map(described));
+    other.keys().iter().all(|key| own.contains(&described(key)))
+}

@@ -1,0 +1,78 @@
+//! The records of incidents, and of the credentials that they suspend.
+
+use std::fmt;
+
+use certus_pki::{Sha256, TokenId, UnixTime};
+
+use crate::apps::{AccountId, RuleId};
+use crate::format::Persist;
+
+/// A credential that admits a holder, or lets it get certificates. An approval is a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Credential {
+    /// A token for nodes.
+    Token(TokenId),
+    /// A token for ACME accounts.
+    ServiceToken(TokenId),
+    /// An ACME account.
+    Account(AccountId),
+    /// A rule for a workload.
+    Rule(RuleId),
+    /// An admission rule, by [`AdmissionRule::id_of`](crate::rules::AdmissionRule::id_of).
+    Admission(Sha256),
+}
+
+/// A reported compromise.
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x63, events(at))]
+pub struct Incident {
+    /// The incident's number; the first is 1.
+    pub number: u64,
+    /// The manager or operator as `ROLE/ID`, or the ACME client as `account/ID`.
+    pub name: String,
+    /// The time of the report.
+    pub at: UnixTime,
+    /// The number of the report's audit record.
+    pub audit: u64,
+}
+
+impl Incident {
+    /// The prefix of the name of a stolen ACME client's incident.
+    pub(crate) const OF_ACCOUNT: &str = "account/";
+
+    /// Returns true if an ACME client was reported. Its thief changes nothing on record, so no time rules him out.
+    pub(crate) fn is_of_account(&self) -> bool {
+        self.name.starts_with(Incident::OF_ACCOUNT)
+    }
+
+    /// Returns true if a manager was reported.
+    pub fn is_of_manager(&self) -> bool {
+        self.name.starts_with("manager/")
+    }
+}
+
+impl fmt::Display for Incident {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "incident {} ({})", self.number, self.name)
+    }
+}
+
+/// The suspension of one credential by one incident.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x64, events(confirmed))]
+pub struct Suspension {
+    pub incident: u64,
+    /// The time and the audit record of its confirmation. An intruder may have made that too.
+    pub confirmed: Option<(UnixTime, u64)>,
+}
+
+/// The kinds of credentials that a compromise suspends. Each has a command that confirms them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
+pub enum Suspendable {
+    /// ACME accounts.
+    Accounts = 1,
+    /// Rules for workloads.
+    WorkloadRules = 2,
+    /// Admission rules.
+    AdmissionRules = 3,
+}
