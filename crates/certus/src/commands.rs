@@ -23,19 +23,18 @@ pub(crate) mod token;
 mod trust;
 mod workload;
 
-use certus_pki::Diagnostic;
-
-use crate::args::{
+use certus_cli::args::{
     AgentCommand, AutolockCommand, CaCommand, CaSelection, CertCommand, Cli, ClusterCommand, Command,
     ConfigCommand, CsrCommand, JwtCommand, KeyCommand, KubernetesCommand, ManagerCommand, NodeCommand,
     OneNode, TokenCommand, WorkerCommand,
 };
-use crate::input::is_stdio;
-use crate::output::log::{self, ProgramKind};
-use crate::output::terminal::{Exit, Terminal};
+use certus_cli::input::is_stdio;
+use certus_cli::output::log::{self, ProgramKind};
+use certus_cli::output::terminal::{Exit, Terminal};
+use certus_pki::Diagnostic;
 
-pub(crate) use crate::context::Context;
-pub(crate) use crate::output::format::duration;
+pub(crate) use certus_cli::context::Context;
+pub(crate) use certus_cli::output::format::duration;
 
 /// Runs one command.
 pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Diagnostic> {
@@ -50,13 +49,13 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Diagnostic
     let context = Context::new(cli.global, terminal)?;
     certus_hsm::configure(|settings| {
         settings.state_dir = context.home().ok().map(|home| home.dir().to_owned());
-        settings.prompt = terminal.can_ask().then_some(crate::files::secret::prompt_pin);
+        settings.prompt = terminal.can_ask().then_some(certus_cli::files::secret::prompt_pin);
     });
     let ca_args = ca_selection(&cli.command).cloned();
     // The future has the size of the largest command, which is too much for the stack.
     let exit = Box::pin(dispatch(&context, cli.command)).await.map_err(|mut diagnostic| {
         if let Some((hint, ca_args)) = diagnostic.hint.as_mut().zip(ca_args) {
-            *hint = crate::files::ca_dir::with_ca_option(hint, &ca_args);
+            *hint = certus_cli::files::ca_dir::with_ca_option(hint, &ca_args);
         }
         diagnostic
     })?;

@@ -2,25 +2,14 @@
 //!
 //! It makes no decisions about certificates; the other crates do. To embed Certus, use `certus-node`.
 
-mod args;
 mod commands;
-mod context;
-mod daemon;
-mod doctor;
-mod events;
-mod files;
-mod input;
-mod join_token;
-mod local;
-mod output;
-mod probe;
 
 use std::process::ExitCode;
 
+use certus_cli::args::{self, ParseExit};
+use certus_cli::output::terminal::{Exit, Terminal};
+use certus_cli::{daemon, output};
 use certus_pki::{Diagnostic, error_code};
-
-use crate::args::ParseExit;
-use crate::output::terminal::{Exit, Terminal};
 
 /// Runs the command that the arguments of the process name. `is_static` says that the C library is linked in.
 pub fn run(is_static: bool) -> ExitCode {

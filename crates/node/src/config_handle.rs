@@ -3,6 +3,12 @@
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
+use certus_node_proxy::credentials::agent_credentials::OwnSources;
+use certus_node_proxy::error::ProxyError;
+use certus_node_proxy::reload::Reloaded;
+use certus_node_proxy::running::Proxy;
+use certus_node_proxy::shadow::{LiveEndpoints, Shadow};
+use certus_node_proxy::spec::{ListenerSpec, PeerSpec, Staleness};
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::error_code;
 use certus_sources::MaterialSpec;
@@ -11,8 +17,6 @@ use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
 use crate::programs::ProgramSpec;
-use crate::proxy::{LiveEndpoints, OwnSources, Proxy, ProxyError, Reloaded, Shadow};
-use crate::spec::{ListenerSpec, PeerSpec, Staleness};
 use crate::workloads::WorkloadSpec;
 
 /// All that a running node can change. [`NodeBuilder::settings`](crate::NodeBuilder::settings) starts a node with this

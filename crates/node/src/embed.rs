@@ -79,10 +79,10 @@ pub use certus_tls::{
     Action, ClientCertificate, Cut, CutRecord, HandshakeError, Lifecycle, PeerIdentity, Versions,
 };
 
-pub use crate::report::audit::{AUDIT_TARGET, AuditEvent, AuditKind};
 pub use certus_pki::OnOutdated;
 #[cfg(feature = "http")]
 pub use certus_pki::jwt::JwtClaims;
 pub use certus_runtime::metrics::Side;
+pub use certus_runtime::report::audit::{AUDIT_TARGET, AuditEvent, AuditKind};
 pub use certus_sources::CrlSpec;
 pub use certus_sources::bearer::BearerSpec;

@@ -32,13 +32,13 @@
 
 // The modules that both endpoints and nodes use.
 pub mod embed;
-mod listener_options;
 mod parts;
-mod report;
 
 // Nodes of clusters, and agents.
 #[cfg(feature = "cluster")]
 pub mod admin;
+#[cfg(feature = "cluster")]
+mod audit_file;
 #[cfg(feature = "cluster")]
 mod config_handle;
 #[cfg(feature = "cluster")]
@@ -52,29 +52,47 @@ mod node;
 pub mod programs;
 #[cfg(feature = "cluster")]
 pub mod proxy;
-#[cfg(feature = "cluster")]
-mod spec;
+
 #[cfg(feature = "cluster")]
 mod takeover;
 #[cfg(feature = "cluster")]
 mod workloads;
 
 pub use certus_runtime::clock::system_clock;
+pub use certus_runtime::listener_options::Limits;
 pub use certus_runtime::metrics::{Metrics, Side};
 pub use certus_runtime::net::connect::connect_once as connect;
 pub use certus_runtime::net::listen::{listen, listen_hint};
+pub use certus_runtime::report::audit::{AUDIT_TARGET, AuditEvent, AuditKind};
+pub use certus_runtime::report::failures::{Failure, Failures};
 pub use embed::{Endpoint, EndpointBuilder, TlsOptions, TlsSource};
-pub use listener_options::Limits;
 pub use parts::*;
-pub use report::audit::{AUDIT_TARGET, AuditEvent, AuditKind};
-pub use report::failures::{Failure, Failures};
 
+#[cfg(feature = "cluster")]
+pub use audit_file::AUDIT_FILES;
 #[cfg(feature = "cluster")]
 pub use certus_client::api::{Api, ApiError, JoinError, Joined, join};
 #[cfg(feature = "cluster")]
 pub use certus_client::files::{IdentityDir, NewCredentials, NodeDir, Stored};
 #[cfg(feature = "cluster")]
 pub use certus_client::readmission::readmission_hint;
+#[cfg(feature = "cluster")]
+pub use certus_node_proxy::context::ProxyContext;
+#[cfg(feature = "cluster")]
+pub use certus_node_proxy::credentials::credential_store::CredentialStore;
+#[cfg(feature = "cluster")]
+pub use certus_node_proxy::error::ProxyError;
+#[cfg(feature = "cluster")]
+pub use certus_node_proxy::plaintext_clients::{PlaintextClient, PlaintextClients, PlaintextStatus};
+#[cfg(feature = "cluster")]
+pub use certus_node_proxy::reload::Reloaded;
+#[cfg(feature = "cluster")]
+pub use certus_node_proxy::running::Proxy;
+#[cfg(feature = "cluster")]
+pub use certus_node_proxy::spec::{
+    Backend, Balance, CloseNotify, E2e, HealthSpec, ListenerSpec, Mtls, OnStale, PeerId, PeerSpec,
+    ProxyProtocol, SocketAccess, Staleness, Times, TlsSpec, Transport, WS_PATH,
+};
 #[cfg(feature = "cluster")]
 pub use certus_os::files::FileError;
 #[cfg(feature = "cluster")]
@@ -99,18 +117,6 @@ pub use member::enrol::{
 pub use member::renew::RenewError;
 #[cfg(feature = "cluster")]
 pub use node::{ForAgent, ForWorker, Node, NodeBuilder, StartError};
-#[cfg(feature = "cluster")]
-pub use proxy::{
-    CredentialStore, PlaintextClient, PlaintextClients, PlaintextStatus, Proxy, ProxyContext, ProxyError,
-    Reloaded,
-};
-#[cfg(feature = "cluster")]
-pub use report::audit::AUDIT_FILES;
-#[cfg(feature = "cluster")]
-pub use spec::{
-    Backend, Balance, CloseNotify, E2e, HealthSpec, ListenerSpec, Mtls, OnStale, PeerId, PeerSpec,
-    ProxyProtocol, SocketAccess, Staleness, Times, TlsSpec, Transport, WS_PATH,
-};
 #[cfg(feature = "cluster")]
 pub use takeover::Succession;
 #[cfg(feature = "cluster")]

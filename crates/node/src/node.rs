@@ -14,11 +14,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_client::files::NodeDir;
+use certus_node_proxy::context::ProxyContext;
+use certus_node_proxy::credentials::agent_credentials::OwnSources;
+use certus_node_proxy::credentials::credential_store::CredentialStore;
+use certus_node_proxy::credentials::stale_gate::StaleGate;
+use certus_node_proxy::error::ProxyError;
+use certus_node_proxy::reload::Reloaded;
+use certus_node_proxy::running::Proxy;
+use certus_node_proxy::spec::{ListenerSpec, PeerSpec};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{AgentId, SpiffeId, error_code};
 use certus_runtime::boxed;
 use certus_runtime::metrics::Metrics;
 use certus_runtime::net::listen::sockets::{Inherited, Open};
+use certus_runtime::report::audit::AuditEvent;
+use certus_runtime::report::failures::Failures;
 use certus_sources::bearer::jwt_keys::KeyCache;
 use certus_sources::ct_watch::{CtWatch, CtWatchSpec};
 use certus_tls::{Credentials, CutRecord, Publisher, Registry};
@@ -35,14 +45,10 @@ use crate::member::events::CredentialEvent;
 use crate::member::readmission;
 use crate::member::renew::RenewError;
 use crate::programs::ProgramSpec;
-use crate::proxy::{
-    CredentialStore, Failures, OwnSources, Proxy, ProxyContext, ProxyError, Reloaded, StaleGate,
-};
-use crate::report::audit::{self, AuditEvent};
-use crate::spec::{ListenerSpec, PeerSpec};
+use handover::Handover;
+
 pub use builder::{ForAgent, ForWorker, NodeBuilder};
 pub use error::StartError;
-use handover::Handover;
 
 /// A running node, from a [`NodeBuilder`]. Dropping it stops it at once; [`Node::shutdown`]
 /// drains its connections first.
@@ -323,7 +329,7 @@ impl Startup {
             let ownership = node.handover.ownership.clone();
             let metrics = node.metrics.clone();
             let stop = node.stop.clone();
-            node.tasks.spawn(audit::file::keep(root, audit_events, clock, ownership, metrics, stop));
+            node.tasks.spawn(crate::audit_file::keep(root, audit_events, clock, ownership, metrics, stop));
         }
         if let (Some(spec), Some(dir)) = (self.watch_ct, &node.dir) {
             let data_dir = dir.root().to_owned();

@@ -2,12 +2,14 @@
 //! metrics, log throttling, pacing, the renewal schedule, and the ownership of a data directory.
 
 pub mod clock;
+pub mod listener_options;
 pub mod log_throttle;
 pub mod metrics;
 pub mod net;
 pub mod ownership;
 pub mod pacer;
 pub mod renewal_schedule;
+pub mod report;
 
 /// Runs a long call without blocking the other tasks of the thread.
 ///

@@ -9,11 +9,11 @@ use certus_pki::{
     CertId, Diagnostic, Explain, KeyType, NodeId, PrivateKey, PublicKey, Role, Sha256, Signer, SpiffeId,
     TokenId, UnixTime, error_code,
 };
+use certus_server_core::issuing::admission::{Judgement, Proof};
+use certus_server_core::state::replicated_state::StateError;
 
 use crate::context::ManagerContext;
-use crate::issuing::admission::{Judgement, Proof};
 use crate::life_cycle::{forget_for_successor, is_due_to_be_forgotten};
-use crate::state::replicated_state::StateError;
 use addresses::Shown;
 
 /// `certus login --sso` puts this into the claim `nonce`, followed by the hash of its new key.

@@ -31,6 +31,7 @@ use std::sync::Arc;
 use certus_pki::defaults::REQUEST_BYTES_MAX;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Purpose, SpiffeId, verify_peer};
+use certus_server_core::state::requester::Requester;
 use certus_tls::PeerIdentity;
 use certus_wire::MESSAGE_BYTES_MAX;
 use certus_wire::v1::bootstrap_server::BootstrapServer;
@@ -40,14 +41,12 @@ use certus_wire::v1::quorum_server::QuorumServer;
 use tonic::service::Routes;
 use tonic::{Request, Status};
 
+use crate::context::ManagerContext;
+
 pub(crate) use audit::entries as audit_entries;
 pub(crate) use auth_layer::AuthLayer;
 pub(crate) use cluster::Cluster;
 pub(crate) use listen::serve;
-
-use crate::context::ManagerContext;
-use crate::state::replicated_state::StateError;
-use crate::state::requester::Requester;
 
 /// The peer of a connection.
 #[derive(Clone, Debug)]
@@ -130,12 +129,6 @@ fn stopping() -> Status {
 /// Converts an error to a gRPC status.
 pub(crate) fn refuse(error: impl Explain) -> Status {
     certus_wire::status::to_status(&error.explain())
-}
-
-impl From<StateError> for Status {
-    fn from(error: StateError) -> Status {
-        refuse(error)
-    }
 }
 
 /// Returns the error of a later step of a call whose first one is committed. `done` says what that has changed.

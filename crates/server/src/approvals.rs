@@ -13,12 +13,12 @@ use certus_pki::defaults::APPROVAL_WITHIN;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::escape::shorten;
 use certus_pki::{Grant, NodeId, Reason, Role, San, Sha256, SpiffeId, TokenId, UnixTime, error_code};
+use certus_server_core::issuing::approval_queue::{Applicant, FormerKey, Proof, code_of};
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::{parsed, v1};
 use tracing::{info, warn};
 
 use crate::context::ManagerContext;
-use crate::issuing::approval_queue::{Applicant, FormerKey, Proof, code_of};
-use crate::state::replicated_state::StateError;
 
 /// The machine's name is truncated to this length, because the unauthenticated caller chooses it.
 const MACHINE_CHARS_MAX: usize = 64;

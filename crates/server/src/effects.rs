@@ -1,10 +1,9 @@
 //! The effects of an event, as managers send them and commands print them.
 
-use certus_ca::{Command, Effects};
+use certus_ca::Effects;
+use certus_server_core::state::replicated_state::{ReplicatedState, StateError};
 use certus_wire::v1;
 use serde::{Deserialize, Serialize};
-
-use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// One outcome of an event for all subjects of one kind. The fields of its JSON are stable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,30 +70,15 @@ pub(crate) fn checklist_to_wire(steps: Vec<certus_ca::Step>) -> v1::Checklist {
     v1::Checklist { steps: steps.into_iter().map(to_wire).collect(), is_recorded: true }
 }
 
-impl ReplicatedState {
-    /// Returns the remaining steps while no node is connected.
-    pub(crate) fn checklist(
-        &self,
-        circumstances: certus_ca::Circumstances,
-    ) -> Result<v1::Checklist, StateError> {
-        let now = self.now();
-        let steps = self.scan(|view| {
-            let outstanding = certus_ca::outstanding(view, &certus_ca::Usage::default(), now)?;
-            certus_ca::checklist(view, &outstanding, circumstances, now)
-        })?;
-        Ok(checklist_to_wire(steps))
-    }
-
-    /// Returns the effects that `commands` would have now. A dry run and the real command both report them.
-    pub(crate) async fn preview(&self, commands: &[Command]) -> Result<Effects, StateError> {
-        let preview = || self.scan(|view| certus_ca::preview(view, self.now(), commands));
-        if let Ok(effects) = preview()? {
-            return Ok(effects);
-        }
-        // The tables here may lack committed entries.
-        match self.catch_up().await {
-            true => preview()?.map_err(StateError::Refused),
-            false => Err(StateError::Behind),
-        }
-    }
+/// Returns the remaining steps while no node is connected.
+pub(crate) fn checklist(
+    state: &ReplicatedState,
+    circumstances: certus_ca::Circumstances,
+) -> Result<v1::Checklist, StateError> {
+    let now = state.now();
+    let steps = state.scan(|view| {
+        let outstanding = certus_ca::outstanding(view, &certus_ca::Usage::default(), now)?;
+        certus_ca::checklist(view, &outstanding, circumstances, now)
+    })?;
+    Ok(checklist_to_wire(steps))
 }

@@ -9,11 +9,10 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Epoch, error_code};
 use certus_raft::OpenError;
 use certus_raft::storage::StorageError;
+use certus_server_core::keys::KeysError;
+use certus_server_core::state::replicated_state::StateError;
+use certus_server_core::state::replicated_state::clock_check::ClockError;
 use certus_tls::{IdentityError, PublishError};
-
-use crate::keys::KeysError;
-use crate::state::replicated_state::StateError;
-use crate::state::replicated_state::clock_check::ClockError;
 
 /// A manager did not start.
 #[derive(Debug, thiserror::Error)]

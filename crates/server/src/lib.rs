@@ -8,7 +8,6 @@ mod context;
 mod error;
 mod life_cycle;
 mod manager;
-mod metrics;
 
 // The calls of nodes, operators and other managers.
 mod admin_socket;
@@ -16,40 +15,36 @@ mod admit;
 pub mod api;
 mod approvals;
 mod effects;
-mod throttle;
 
 // The port for external clients: ACME, CRLs and OCSP.
-mod acme;
-mod crl;
 mod public_port;
-mod public_port_options;
 
 // Operations on the cluster.
 pub mod backup;
-mod issuing;
 pub mod managers;
 mod root;
 mod webhook;
 
 // The base of all other modules: the secrets on disk, and the replicated state.
-mod keys;
-mod state;
 
-pub use acme::validation::danger;
 pub use backup::BackupError;
 pub use certus_ca::{AdmissionRule, AdoptedCert, Login, Reach, TokenName};
-pub use effects::EffectReport;
-pub use error::StartError;
-pub use issuing::admission::service_accounts::{
+pub use certus_server_core::issuing::admission::service_accounts::{
     AdmittedAccount, AdmittedAccountError, ServiceAccountOptions,
 };
-pub use issuing::init::{
+pub use certus_server_core::issuing::init::{
     AdoptedList, CaInFiles, CrossSign, InitError, InitOptions, InitResult, ListSource, OperatorIdentity,
     discard_cluster, init_cluster, init_cluster_with, refuse_existing_manager,
 };
-pub use keys::KeysError;
-pub use keys::key_wrap::{LockError, fresh_unlock_key};
-pub use keys::sealing::SealError;
+pub use certus_server_core::keys::KeysError;
+pub use certus_server_core::keys::key_wrap::{LockError, fresh_unlock_key};
+pub use certus_server_core::keys::sealing::SealError;
+pub use certus_server_core::state::replicated_state::clock_check::ClockError;
+pub use certus_server_core::state::replicated_state::{CaMachine, StateError};
+pub use certus_server_public::acme::validation::danger;
+pub use certus_server_public::public_port_options::{PublicListen, PublicPortOptions, Resolver};
+pub use effects::EffectReport;
+pub use error::StartError;
 pub use life_cycle::clock::{AcceptedClocks, accept_clock_of_stopped};
 pub use manager::audit_export::AuditLog;
 pub use manager::pod_certificates::{PodCertificate, PodOrder};
@@ -57,6 +52,3 @@ pub use manager::startup::{has_manager, listen_address};
 pub use manager::{Manager, ManagerOptions};
 pub use managers::join::{ClusterKeyStorage, JoinManagerError, JoinOptions, ManagerJoined, join};
 pub use managers::recover::RecoverError;
-pub use public_port_options::{PublicListen, PublicPortOptions, Resolver};
-pub use state::replicated_state::clock_check::ClockError;
-pub use state::replicated_state::{CaMachine, StateError};

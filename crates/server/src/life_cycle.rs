@@ -12,12 +12,12 @@ use certus_ca::{Command, IssuerState, LifeCycleCommand, Presence};
 use certus_pki::backoff::Backoff;
 use certus_pki::diagnostic::Explain;
 use certus_pki::{Sha256, SpiffeId, UnixTime};
+use certus_server_core::state::replicated_state::{ReplicatedState, StateError};
 use futures_util::future::join_all;
 use tracing::{debug, info, warn};
 
 use crate::approvals;
 use crate::context::ManagerContext;
-use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// How often the states of the issuers are read. That is a table of a few rows.
 const CHECK_EVERY: Duration = Duration::from_millis(500);

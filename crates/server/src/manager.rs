@@ -27,6 +27,13 @@ use certus_raft::storage::{Storage, StorageError};
 use certus_raft::{FIRST_MEMBER, Replica};
 use certus_runtime::clock::system_clock;
 use certus_runtime::metrics::Metrics;
+use certus_server_core::issuing::admission::service_accounts::ServiceAccountOptions;
+use certus_server_core::keys::ManagerDir;
+use certus_server_core::metrics::ManagerMetrics;
+use certus_server_core::state::manager_clients::ManagerClients;
+use certus_server_core::state::migration;
+use certus_server_core::state::replicated_state::{CaMachine, ReplicatedState};
+use certus_server_public::public_port_options::PublicPortOptions;
 use certus_tls::{ClientCertificate, Clock, Credentials, Publisher, Registry, Server, ServerOptions};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -38,17 +45,10 @@ use self::audit_export::AuditLog;
 use self::autolock::Autolock;
 use crate::context::ManagerContext;
 use crate::error::StartError;
-use crate::issuing::admission::service_accounts::ServiceAccountOptions;
-use crate::keys::ManagerDir;
 use crate::manager::startup::StoredManager;
 use crate::managers::announce::{advertised_address, catch_up, check_resolves};
 use crate::managers::remove::leave;
-use crate::metrics::ManagerMetrics;
-use crate::public_port_options::PublicPortOptions;
 use crate::root::offline;
-use crate::state::manager_clients::ManagerClients;
-use crate::state::migration;
-use crate::state::replicated_state::{CaMachine, ReplicatedState};
 use crate::{api, public_port};
 
 /// The options of a manager's start.
@@ -444,6 +444,9 @@ async fn serve_api(listener: TcpListener, context: Arc<ManagerContext>) {
         error!(error = %failed, "the API stopped");
     }
 }
+
+#[cfg(test)]
+mod migration_tests;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -5,9 +5,7 @@
 
 pub(crate) mod crl_routes;
 mod start;
-pub(crate) mod stored_options;
-
-use std::net::SocketAddr;
+pub(crate) use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +18,11 @@ use certus_runtime::net::listen::{
     Acceptor, ConnectionLimit, ConnectionSlot, TcpListeners, UnauthenticatedLimits, accept_connections,
 };
 use certus_runtime::pacer::Pacer;
+use certus_server_core::issuing::port_certificate::PortCertificate;
+use certus_server_public::public_port_options::ClientAddress;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
-
-use crate::issuing::port_certificate::PortCertificate;
-use crate::public_port_options::ClientAddress;
 
 pub(crate) use start::start;
 

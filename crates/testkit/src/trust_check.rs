@@ -50,7 +50,9 @@ impl KnownBundles {
             return Ok(());
         }
         let Some(former) = certus_ca::bundle(before).map_err(unreadable)? else { return Ok(()) };
-        let at = certus_ca::cluster_state(after).map_err(unreadable)?.map_or_else(UnixTime::default, |c| c.last_at);
+        let at = certus_ca::cluster_state(after)
+            .map_err(unreadable)?
+            .map_or_else(UnixTime::default, |c| c.last_at);
         // Setting the time back changes no root. A root from the future is then replaced as if it were stolen.
         if certus_ca::cluster_state(before).map_err(unreadable)?.is_some_and(|cluster| at < cluster.last_at) {
             return Ok(());

@@ -5,14 +5,13 @@ mod accounts;
 
 use std::path::PathBuf;
 
+use certus_cli::args::AcmeCommand;
+use certus_cli::context::Context;
+use certus_cli::local::node::{AdminRequest, NodeDiagnostic, query};
+use certus_cli::output::terminal::{Exit, count};
 use certus_pki::{Diagnostic, error_code};
 use certus_sources::acme::stored_report;
 use serde::{Deserialize, Serialize};
-
-use crate::args::AcmeCommand;
-use crate::context::Context;
-use crate::local::node::{AdminRequest, NodeDiagnostic, query};
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize, Deserialize)]
 struct Status {

@@ -6,16 +6,15 @@ mod list;
 mod scopes;
 mod test;
 
+use certus_cli::args::AdmitCommand;
+use certus_cli::context::Context;
+use certus_cli::events::enforcement::exit_of;
+use certus_cli::events::{confirmation, effects};
+use certus_cli::output::terminal::{Exit, count};
 use certus_pki::{Diagnostic, NodeId, UnixTime};
 use certus_server::EffectReport;
 use certus_wire::v1::{self, event_request, preview_request};
 use serde::Serialize;
-
-use crate::args::AdmitCommand;
-use crate::context::Context;
-use crate::events::enforcement::exit_of;
-use crate::events::{confirmation, effects};
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Removed {

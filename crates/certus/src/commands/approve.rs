@@ -2,17 +2,16 @@
 
 pub(crate) mod restored;
 
+use certus_cli::args::Approve;
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, table};
 use certus_client::view::records::{
     compare_key, request_code, request_proof, requests_missing, require_approvable,
 };
 use certus_pki::{Diagnostic, Grant, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::args::Approve;
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::{Exit, count, table};
 
 #[derive(Serialize)]
 struct List {

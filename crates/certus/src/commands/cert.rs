@@ -12,9 +12,8 @@ pub(crate) mod rotate;
 pub(crate) mod sign;
 pub(crate) mod verify;
 
+use certus_cli::context::Context;
 use certus_pki::{Diagnostic, error_code};
-
-use crate::context::Context;
 
 /// Names `--cluster` in the error for a missing CA, as the advice if this user has a cluster.
 pub(super) fn name_cluster(context: &Context, why: Diagnostic) -> Diagnostic {

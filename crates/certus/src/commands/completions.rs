@@ -2,12 +2,11 @@
 
 pub(super) mod man;
 
+use certus_cli::args::{Completions, Shell, commands_to_complete};
+use certus_cli::context::Context;
+use certus_cli::output::terminal::Exit;
 use certus_pki::Diagnostic;
 use clap_complete::{Shell as Kind, generate};
-
-use crate::args::{Completions, Shell, commands_to_complete};
-use crate::context::Context;
-use crate::output::terminal::Exit;
 
 pub(super) fn run(context: &Context, args: &Completions) -> Result<Exit, Diagnostic> {
     let kind = match args.shell {

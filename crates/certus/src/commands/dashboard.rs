@@ -3,17 +3,16 @@
 use std::path::PathBuf;
 use std::process::Stdio;
 
+use certus_cli::args::Dashboard;
+use certus_cli::context::Context;
+use certus_cli::daemon::Signals;
+use certus_cli::output::login::OPENERS;
+use certus_cli::output::terminal::Exit;
 use certus_client::home::Home;
 use certus_dashboard::Options;
 use certus_os::files::replace::Replacement;
 use certus_pki::{Diagnostic, defaults};
 use serde::Serialize;
-
-use crate::args::Dashboard;
-use crate::context::Context;
-use crate::daemon::Signals;
-use crate::output::login::OPENERS;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report<'a> {

@@ -12,15 +12,15 @@ mod traffic;
 
 use std::path::{Path, PathBuf};
 
+use certus_cli::args::Dev;
+use certus_cli::context::Context;
+use certus_cli::daemon::Signals;
+use certus_cli::output::terminal::{Exit, Terminal};
 use certus_dashboard::{Dashboard, Options};
 use certus_pki::diagnostic::in_shell;
 use certus_pki::{Diagnostic, error_code};
 use serde::Serialize;
 
-use crate::args::Dev;
-use crate::context::Context;
-use crate::daemon::Signals;
-use crate::output::terminal::{Exit, Terminal};
 use cluster::DevCluster;
 
 /// The working directory of `certus dev`.

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use certus_checks::doctor::{Check, State, Targets, run_checks};
+use certus_cli::args::Doctor;
+use certus_cli::context::Context;
+use certus_cli::output::terminal::{Exit, count};
 use certus_pki::Diagnostic;
 use serde::Serialize;
-
-use crate::args::Doctor;
-use crate::context::Context;
-use crate::doctor::{Check, State, Targets, run_checks};
-use crate::output::terminal::{Exit, count};
 
 /// The JSON output; its fields are stable.
 #[derive(Serialize)]
@@ -79,7 +78,7 @@ fn report_text(checks: &[Check]) -> String {
             let facts = diagnostic
                 .facts
                 .iter()
-                .map(|(label, value)| (crate::output::terminal::shown_label(label), value.as_str()));
+                .map(|(label, value)| (certus_cli::output::terminal::shown_label(label), value.as_str()));
             let hint = diagnostic.hint.iter().map(|hint| ("hint", hint.as_str()));
             lines.extend(facts.chain(hint).map(|(label, value)| format!("            {label:<10}  {value}")));
         }
@@ -103,7 +102,7 @@ mod tests {
     use certus_pki::error_code;
 
     use super::*;
-    use crate::doctor::Finding;
+    use certus_checks::doctor::Finding;
 
     #[test]
     fn a_check_shows_its_findings_and_hints() {

@@ -1,5 +1,10 @@
 //! `certus explain`: an error code, the state of a node or workload, or why one can or cannot reach another.
 
+use certus_cli::args::Explanation;
+use certus_cli::context::Context;
+use certus_cli::output::flows::FailureData;
+use certus_cli::output::format::{self, DiagnosticData};
+use certus_cli::output::terminal::Exit;
 use certus_client::view::blocks::block_text;
 use certus_client::view::manual;
 use certus_client::view::node::{
@@ -12,12 +17,6 @@ use certus_pki::{Diagnostic, ErrorCode, ServiceName, error_code, escape};
 use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::args::Explanation;
-use crate::context::Context;
-use crate::output::flows::FailureData;
-use crate::output::format::{self, DiagnosticData};
-use crate::output::terminal::Exit;
 
 /// `docs/troubleshooting.md`, by a link that keeps it in the crate's package.
 pub(super) const MANUAL: &str = include_str!("../../troubleshooting.txt");

@@ -2,6 +2,11 @@
 
 use std::path::Path;
 
+use certus_cli::args::{JwtCommand, JwtCreate, JwtKeysArgs, JwtVerify};
+use certus_cli::context::Context;
+use certus_cli::files::{self, SECRET, secret};
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_pki::jwt::{JwtClaims, JwtKey, JwtKeys, JwtPolicy, JwtRejection, JwtSigner};
 use certus_pki::key::Passphrase;
 use certus_pki::{Diagnostic, Explain, PrivateKey, Signer, error_code};
@@ -9,12 +14,6 @@ use certus_runtime::clock::system_clock;
 use certus_sources::bearer::{BearerSpec, jwt_keys};
 use serde::Serialize;
 use zeroize::Zeroizing;
-
-use crate::args::{JwtCommand, JwtCreate, JwtKeysArgs, JwtVerify};
-use crate::context::Context;
-use crate::files::{self, SECRET, secret};
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Created {
@@ -57,7 +56,7 @@ fn create(context: &Context, create: &JwtCreate) -> Result<Exit, Diagnostic> {
         ));
     }
     let token = claims.sign(&JwtSigner::Key(&key))?;
-    if !crate::input::is_stdio(&create.out) {
+    if !certus_cli::input::is_stdio(&create.out) {
         let text = Zeroizing::new(format!("{}\n", *token));
         files::write(context, &create.out, text.as_bytes(), SECRET, create.force)?;
         if !context.terminal.json() {
@@ -154,5 +153,5 @@ fn keys(context: &Context, keys: &JwtKeysArgs) -> Result<Exit, Diagnostic> {
 fn private_key(path: &Path, passphrase: Option<&Passphrase>) -> Result<PrivateKey, Diagnostic> {
     let text = files::read_text_file(path)?;
     let key = PrivateKey::from_pem_with(&text, passphrase);
-    key.map_err(|error| error.explain().fact("file", crate::input::display_path(path)))
+    key.map_err(|error| error.explain().fact("file", certus_cli::input::display_path(path)))
 }

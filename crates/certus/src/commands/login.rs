@@ -1,17 +1,16 @@
 //! `certus login`: an identity for this user.
 
+use certus_cli::args::Login;
+use certus_cli::args::options::oidc::source_of;
+use certus_cli::context::{Context, manager_url};
+use certus_cli::join_token;
+use certus_cli::output::terminal::Exit;
 use certus_client::files::Stored;
 use certus_client::home::Home;
 use certus_client::operator::ManagerClient;
 use certus_login::{ReadToken, Request, RuleMethod};
 use certus_pki::{Diagnostic, error_code};
 use serde::Serialize;
-
-use crate::args::Login;
-use crate::args::options::oidc::source_of;
-use crate::context::{Context, manager_url};
-use crate::join_token;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {

@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use certus_cli::args::{CaSelection, TrustArgs, TrustCommand, TrustStoreName};
+use certus_cli::context::Context;
+use certus_cli::files::{self, ca_dir};
+use certus_cli::output::terminal::{Exit, count, table};
 use certus_os::trust_stores::{self, Root, StoreError, StoreKind, TrustStore};
 use certus_pki::{Certificate, Diagnostic, NameConstraints, error_code};
 use serde::Serialize;
-
-use crate::args::{CaSelection, TrustArgs, TrustCommand, TrustStoreName};
-use crate::context::Context;
-use crate::files::{self, ca_dir};
-use crate::output::terminal::{Exit, count, table};
 
 #[derive(Serialize)]
 struct Report<'a> {

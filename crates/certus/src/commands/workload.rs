@@ -1,17 +1,16 @@
 //! `certus workload`: the rules that say on which workers a workload may run.
 
+use certus_cli::args::{AllowWorkload, ForbidWorkload, WorkloadCommand};
+use certus_cli::context::Context;
+use certus_cli::events::enforcement::{EnforcementData, enforced, exit_of, wait_for_withdrawal};
+use certus_cli::events::{confirmation, effects};
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, table, thousands};
 use certus_client::view::workload::WorkloadState;
 use certus_pki::{ClusterName, Diagnostic, NodeId, Serial, error_code};
 use certus_server::EffectReport;
 use certus_wire::v1::{self, preview_request};
 use serde::Serialize;
-
-use crate::args::{AllowWorkload, ForbidWorkload, WorkloadCommand};
-use crate::context::Context;
-use crate::events::enforcement::{EnforcementData, enforced, exit_of, wait_for_withdrawal};
-use crate::events::{confirmation, effects};
-use crate::output::format;
-use crate::output::terminal::{Exit, count, table, thousands};
 
 /// The workers that a row of the table names.
 const WORKERS_SHOWN: usize = 3;

@@ -12,9 +12,10 @@ struct Ban {
     except: fn(&File) -> bool,
 }
 
-const PURE: &[&str] = &["pki", "ca", "acme", "wire"];
+const PURE: &[&str] = &["pki", "ca", "subjects", "acme", "wire"];
 /// The crates that a node is made of.
-const NODE: &[&str] = &["tls", "wire", "os", "runtime", "transport", "client", "sources", "node", "config"];
+const NODE: &[&str] =
+    &["tls", "wire", "os", "runtime", "transport", "client", "sources", "node-proxy", "node", "config"];
 /// The files that may rename. All but the first do something else than to replace one file.
 const RENAMES: [&str; 6] = [
     "os/src/files/replace.rs",
@@ -25,9 +26,9 @@ const RENAMES: [&str; 6] = [
     // Reserved disk space.
     "client/src/files/reserve.rs",
     // The rotation of a log.
-    "node/src/report/audit/file.rs",
+    "node/src/audit_file.rs",
     // The directory of a new manager.
-    "server/src/keys.rs",
+    "server-core/src/keys.rs",
 ];
 const NEVER: fn(&File) -> bool = |_| false;
 
@@ -44,20 +45,20 @@ const BANS: &[Ban] = &[
         except: |file| file.path == "crates/wire/src/status.rs",
     },
     Ban {
-        crates: &["pki", "ca", "cadir", "acme", "wire", "tls"],
+        crates: &["pki", "ca", "subjects", "cadir", "acme", "wire", "tls"],
         words: &["SystemTime::now", "UnixTime::now", "Timestamp::now", "Zoned::now"],
         instead: "take the time as an argument",
         except: NEVER,
     },
     Ban { crates: PURE, words: &["Instant::now"], instead: "take the time as an argument", except: NEVER },
     Ban {
-        crates: &["pki", "ca", "acme", "wire", "tls"],
+        crates: &["pki", "ca", "subjects", "acme", "wire", "tls"],
         words: &["fs::", "File::open", "File::create", "OpenOptions"],
         instead: "take the bytes as an argument; files are read in higher layers",
         except: NEVER,
     },
     Ban {
-        crates: &["pki", "ca", "cadir", "acme", "wire", "tls"],
+        crates: &["pki", "ca", "subjects", "cadir", "acme", "wire", "tls"],
         words: &["TcpStream", "TcpListener", "UdpSocket", "UnixStream", "UnixListener", "ToSocketAddrs"],
         instead: "take any byte stream; sockets are opened in higher layers",
         except: NEVER,
@@ -70,6 +71,8 @@ const BANS: &[Ban] = &[
         except: |file| {
             let readers = [
                 "certus/",
+                "checks/",
+                "cli/",
                 "config/",
                 "client/src/home.rs",
                 "os/src/service_manager.rs",
@@ -82,7 +85,7 @@ const BANS: &[Ban] = &[
         },
     },
     Ban {
-        crates: &["pki", "ca"],
+        crates: &["pki", "ca", "subjects"],
         words: &["tokio", "async fn", "std::thread"],
         instead: "return a value; crates of higher layers run it",
         except: NEVER,
@@ -94,25 +97,33 @@ const BANS: &[Ban] = &[
         except: NEVER,
     },
     Ban {
-        crates: &["ca"],
+        crates: &["ca", "subjects"],
         words: &["HashMap", "HashSet", "RandomState"],
         instead: "BTreeMap or BTreeSet: equal logs must give equal state (I2)",
         except: NEVER,
     },
     Ban {
-        crates: &["ca"],
+        crates: &["ca", "subjects"],
         words: &["f32", "f64", "SystemRandom", "aws_lc_rs", "certus_wire", "openraft"],
         instead: "integers and arguments: equal logs must give equal state (I2)",
         except: NEVER,
     },
     Ban {
         crates: NODE,
-        words: &["openraft", "redb", "certus_ca", "certus_raft", "certus_server"],
+        words: &[
+            "openraft",
+            "redb",
+            "certus_ca",
+            "certus_subjects",
+            "certus_raft",
+            "certus_server",
+            "certus_server_core",
+        ],
         instead: "ask a manager over the API; only server decides and stores",
         except: NEVER,
     },
     Ban {
-        crates: &["server", "kubernetes", "certus"],
+        crates: &["server-core", "server-public", "server", "kubernetes", "cli", "checks", "certus"],
         words: &["certus_ca::node_issuers", "service_issuers", "manager.issuers"],
         instead: "`certus_ca::all_issuers`, which has the issuers of both purposes with their states",
         // Who may send Raft messages depends on the issuers for nodes alone, also while the state is incomplete.
@@ -122,7 +133,7 @@ const BANS: &[Ban] = &[
         crates: &[],
         words: &["println!", "eprintln!", "print!", "eprint!", "dbg!"],
         instead: "tracing in libraries, `terminal` in the binary",
-        except: |file| file.path == "crates/certus/src/output/terminal.rs",
+        except: |file| file.path == "crates/cli/src/output/terminal.rs",
     },
     Ban {
         crates: &[],
@@ -130,7 +141,7 @@ const BANS: &[Ban] = &[
         instead: "`certus_os::child::command`, whose programs inherit none of Certus' secrets (I7)",
         // The `Command` of the command tree is clap's. A manager that executes itself again needs its secrets.
         except: |file| {
-            ["os/src/child.rs", "certus/src/args/parsing/tree.rs", "certus/src/daemon/allocator.rs"]
+            ["os/src/child.rs", "cli/src/args/parsing/tree.rs", "cli/src/daemon/allocator.rs"]
                 .iter()
                 .any(|path| file.path == format!("crates/{path}"))
         },

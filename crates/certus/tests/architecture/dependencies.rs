@@ -21,7 +21,8 @@ struct Rules {
 const CRATES: &[Rules] = &[
     Rules { name: "pki", uses: &[], without: &["tokio", "rand", "tonic", "openraft", "redb", "serde", "tracing"] },
     Rules { name: "derive", uses: &[], without: &[] },
-    Rules { name: "ca", uses: &["pki", "derive"], without: &["tokio", "rand", "tonic", "prost", "openraft", "redb", "aws-lc-rs", "rustls", "tracing"] },
+    Rules { name: "subjects", uses: &["pki", "derive"], without: &["tokio", "rand", "tonic", "prost", "openraft", "redb", "aws-lc-rs", "rustls", "tracing"] },
+    Rules { name: "ca", uses: &["pki", "derive", "subjects"], without: &["tokio", "rand", "tonic", "prost", "openraft", "redb", "aws-lc-rs", "rustls", "tracing"] },
     Rules { name: "os", uses: &["pki"], without: &["rustls", "serde"] },
     Rules { name: "hsm", uses: &["pki", "os"], without: &["rustls", "serde"] },
     Rules { name: "cadir", uses: &["pki", "os", "hsm"], without: &["tokio", "rustls", "serde", "serde_json", "tracing", "aws-lc-rs"] },
@@ -34,12 +35,17 @@ const CRATES: &[Rules] = &[
     Rules { name: "raft", uses: &["pki", "ca", "os", "runtime"], without: &["tonic", "clap"] },
     Rules { name: "sources", uses: &["pki", "tls", "os", "cadir", "runtime", "transport"], without: &["openraft", "redb", "serde-saphyr", "clap", "tonic"] },
     Rules { name: "dashboard", uses: &["pki", "wire", "runtime", "client"], without: &["openraft", "redb", "clap"] },
-    Rules { name: "node", uses: &["pki", "tls", "wire", "os", "runtime", "transport", "client", "sources"], without: &["openraft", "redb", "serde-saphyr", "clap"] },
-    Rules { name: "server", uses: &["pki", "ca", "acme", "tls", "wire", "os", "hsm", "runtime", "client", "raft", "sources", "node"], without: &["openraft", "redb", "serde-saphyr", "clap"] },
+    Rules { name: "node-proxy", uses: &["pki", "tls", "wire", "os", "runtime", "transport", "client", "sources"], without: &["openraft", "redb", "serde-saphyr", "clap"] },
+    Rules { name: "node", uses: &["pki", "tls", "wire", "os", "runtime", "transport", "client", "sources", "node-proxy"], without: &["openraft", "redb", "serde-saphyr", "clap"] },
+    Rules { name: "server-core", uses: &["pki", "ca", "tls", "wire", "os", "hsm", "runtime", "client", "raft", "sources"], without: &["openraft", "redb", "serde-saphyr", "clap"] },
+    Rules { name: "server-public", uses: &["pki", "ca", "acme", "tls", "wire", "hsm", "runtime", "raft", "sources", "server-core"], without: &["openraft", "redb", "serde-saphyr", "clap"] },
+    Rules { name: "server", uses: &["pki", "ca", "acme", "tls", "wire", "os", "hsm", "runtime", "client", "raft", "sources", "node", "server-core", "server-public"], without: &["openraft", "redb", "serde-saphyr", "clap"] },
     Rules { name: "config", uses: &["pki", "tls", "os", "sources", "node"], without: &["clap", "tokio"] },
     Rules { name: "login", uses: &["pki", "wire", "os", "runtime", "client", "sources", "node"], without: &["openraft", "redb", "clap"] },
     Rules { name: "kubernetes", uses: &["pki", "tls", "os", "cadir", "runtime", "client", "sources", "server"], without: &["openraft", "redb", "clap"] },
-    Rules { name: "certus", uses: &["pki", "tls", "wire", "os", "hsm", "cadir", "runtime", "transport", "client", "raft", "sources", "node", "server", "config", "login", "kubernetes", "dashboard"], without: &["openraft", "redb"] },
+    Rules { name: "cli", uses: &["pki", "wire", "os", "hsm", "cadir", "runtime", "client", "sources", "node", "server", "config", "login", "kubernetes"], without: &["openraft", "redb"] },
+    Rules { name: "checks", uses: &["pki", "tls", "wire", "os", "runtime", "transport", "client", "raft", "sources", "node", "server", "config", "cli"], without: &["openraft", "redb"] },
+    Rules { name: "certus", uses: &["pki", "tls", "wire", "os", "hsm", "cadir", "runtime", "transport", "client", "raft", "sources", "node", "server", "config", "login", "kubernetes", "dashboard", "cli", "checks"], without: &["openraft", "redb"] },
     Rules { name: "forge", uses: &[], without: &[] },
     Rules { name: "test-requirements", uses: &[], without: &[] },
     Rules { name: "gate", uses: &[], without: &[] },
@@ -117,7 +123,7 @@ pub(crate) fn from_node_to_issuer_keys() -> Vec<String> {
 
 /// Crates that sign for a cluster or store its keys. Not `cadir`: a CA directory belongs to no cluster, and
 /// `bans` makes sure that nodes open one for development certificates only.
-const HOLDS_ISSUER_KEYS: [&str; 3] = ["ca", "raft", "server"];
+const HOLDS_ISSUER_KEYS: [&str; 6] = ["subjects", "ca", "raft", "server-core", "server-public", "server"];
 
 /// Third-party crates where they are not allowed, and `rcgen` outside `forge`.
 pub(crate) fn third_party() -> Vec<String> {

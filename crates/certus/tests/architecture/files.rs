@@ -1,9 +1,13 @@
 //! Rules for whole files: the module doc, the length, and local paths.
 
+use std::collections::BTreeMap;
+
 use crate::source::{File, Tree, item_end, line_of};
 
 /// A longer file usually has a second topic, which belongs in its own file.
 const FILE_LINES_MAX: usize = 600;
+/// A larger crate has several jobs, and holds up the build of all crates above it.
+const CRATE_LINES_MAX: usize = 25_000;
 /// Longer files are noted.
 const FILE_LINES_NOTED: usize = 500;
 /// Longer functions are noted.
@@ -26,6 +30,20 @@ pub(crate) fn too_long(tree: &Tree) -> Vec<String> {
                 "{}: {lines} lines, at most {FILE_LINES_MAX}; move the second topic to its own file",
                 f.path
             )
+        })
+        .collect()
+}
+
+/// Crates with more lines outside tests than the limit.
+pub(crate) fn large_crates(tree: &Tree) -> Vec<String> {
+    let mut lines = BTreeMap::<&str, usize>::new();
+    for (name, file) in tree.rust().filter_map(|file| Some((file.crate_name()?, file))) {
+        *lines.entry(name).or_default() += file.shipped_lines().count();
+    }
+    let large = lines.into_iter().filter(|(_, lines)| *lines > CRATE_LINES_MAX);
+    large
+        .map(|(name, lines)| {
+            format!("crates/{name}: {lines} lines, at most {CRATE_LINES_MAX}; give one of its jobs a crate")
         })
         .collect()
 }

@@ -12,6 +12,7 @@ mod invariants;
 mod licences;
 mod modules;
 mod source;
+mod subjects;
 mod words;
 
 use source::Tree;
@@ -64,6 +65,21 @@ fn i3_nothing_that_nodes_are_made_of_can_sign_for_the_cluster() {
 #[test]
 fn modules_do_not_import_each_other_in_circles() {
     report(modules::import_circles(Tree::read()));
+}
+
+#[test]
+fn the_core_and_the_subjects_import_in_one_direction() {
+    report(subjects::against_direction(Tree::read()));
+}
+
+#[test]
+fn files_of_the_state_machine_do_not_import_each_other_in_circles() {
+    report(subjects::file_circles(Tree::read()));
+}
+
+#[test]
+fn no_crate_is_too_large() {
+    report(files::large_crates(Tree::read()));
 }
 
 #[test]

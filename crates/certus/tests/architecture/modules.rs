@@ -3,19 +3,21 @@
 //! Siblings are compared, each with all its submodules. Two files may import each other. A folder may be in no
 //! circle, and neither may three files, because none of them can then be read or changed alone. Imports between
 //! a module and its own submodules do not count: together they are one module in several files.
+//!
+//! The folders of the crate `subjects` use each other's records, so `subjects.rs` checks their files instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::source::{File, Tree, line_of};
 
 /// The most files in a circle.
-const CIRCLE_MAX: usize = 2;
+pub(crate) const CIRCLE_MAX: usize = 2;
 /// The most modules side by side: about as many as a reader takes in at once.
 const SIBLINGS_MAX: usize = 22;
 
 /// A module as its path below the crate: `["proxy", "relay"]`. The crate's root is empty.
-type Module = Vec<String>;
-type Modules<'a> = BTreeMap<Module, &'a File>;
+pub(crate) type Module = Vec<String>;
+pub(crate) type Modules<'a> = BTreeMap<Module, &'a File>;
 
 /// Circles that contain a folder or more than [`CIRCLE_MAX`] files.
 pub(crate) fn import_circles(tree: &Tree) -> Vec<String> {
@@ -66,11 +68,11 @@ impl Circle {
     }
 }
 
-type Imports = BTreeMap<Module, BTreeSet<Module>>;
+pub(crate) type Imports = BTreeMap<Module, BTreeSet<Module>>;
 
 fn circles(tree: &Tree) -> Vec<Circle> {
     let mut found = Vec::new();
-    for (crate_name, files) in modules_by_crate(tree) {
+    for (crate_name, files) in modules_by_crate(tree).into_iter().filter(|(name, _)| *name != "subjects") {
         let imports = imports_between_siblings(&files);
         let reached: BTreeMap<&Module, BTreeSet<&Module>> =
             imports.keys().map(|module| (module, reachable(&imports, module))).collect();
@@ -91,7 +93,7 @@ fn circles(tree: &Tree) -> Vec<Circle> {
 }
 
 /// What `module` imports, directly or through others.
-fn reachable<'a>(imports: &'a Imports, module: &'a Module) -> BTreeSet<&'a Module> {
+pub(crate) fn reachable<'a>(imports: &'a Imports, module: &'a Module) -> BTreeSet<&'a Module> {
     let (mut reached, mut next) = (BTreeSet::new(), vec![module]);
     while let Some(module) = next.pop() {
         for imported in imports.get(module).into_iter().flatten() {
@@ -121,7 +123,7 @@ fn shortest_circle(imports: &Imports, module: &Module) -> Vec<Module> {
 }
 
 /// The modules of each crate, without its tests.
-fn modules_by_crate(tree: &Tree) -> BTreeMap<&str, Modules<'_>> {
+pub(crate) fn modules_by_crate(tree: &Tree) -> BTreeMap<&str, Modules<'_>> {
     let mut crates: BTreeMap<&str, Modules<'_>> = BTreeMap::new();
     for file in tree.rust() {
         if let (Some(crate_name), Some(module)) = (file.crate_name(), module_of(&file.path))
@@ -187,7 +189,7 @@ fn defining_module(from: &Module, path: &[String], paths: &Paths<'_>) -> Option<
 }
 
 /// The paths of all `use` items outside tests, with groups expanded.
-fn import_paths(file: &File) -> Vec<Vec<String>> {
+pub(crate) fn import_paths(file: &File) -> Vec<Vec<String>> {
     let shipped: BTreeSet<usize> = file.shipped_lines().map(|(number, _)| number).collect();
     let mut paths = Vec::new();
     for (at, _) in file.code.match_indices("use ") {

@@ -6,11 +6,11 @@ use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get_service, post_service};
+use certus_node_proxy::credentials::credential_store::CredentialStore;
 use certus_sources::acme::report;
 use serde_json::json;
 
 use super::connections::json_response;
-use crate::proxy::CredentialStore;
 
 /// Returns the routes `GET /acme`, and `POST /acme`, whose body is a name of the certificate to renew, or
 /// empty for all.

@@ -7,14 +7,13 @@ use axum::handler::Handler;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get_service, post_service};
+use certus_node_proxy::plaintext_clients::{PlaintextClients, PlaintextStatus};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Bundle, Lifetime, Purpose, Root, UnixTime};
+use certus_runtime::report::failures::Failures;
 use certus_sources::{Texts, read_texts};
 use certus_tls::{ConnectionInfo, Credentials};
 use serde_json::{Value, json};
-
-use crate::proxy::{PlaintextClients, PlaintextStatus};
-use crate::report::failures::Failures;
 
 /// The data of these routes.
 #[derive(Clone)]

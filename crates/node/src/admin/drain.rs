@@ -6,11 +6,11 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::post;
+use certus_node_proxy::running::Proxy;
 use serde_json::json;
 use tokio::sync::RwLock;
 
 use super::connections::json_response;
-use crate::proxy::Proxy;
 
 /// Returns the routes `POST /drain`, `/drain/idle` and `/undrain`. Each can be repeated, and answers with the state of the listeners.
 pub(crate) fn drain(proxy: &Weak<RwLock<Proxy>>) -> Router {

@@ -8,14 +8,12 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Peer, Rejection, VerifiedPeer};
+use certus_pki::{OtherNames, Peer, Rejection, VerifiedPeer};
 use certus_runtime::metrics::{Metrics, Side};
+use certus_runtime::report::audit::{AuditEvent, AuditKind, ConnectionDetails, Trail, expired};
+use certus_runtime::report::failures::Failures;
 use certus_tls::{Admission, Clock, Cut, HandshakeError};
 use tokio::sync::broadcast;
-
-use crate::report::audit::{AuditEvent, AuditKind, ConnectionDetails, Trail, expired};
-use crate::report::failures::Failures;
-use certus_pki::OtherNames;
 
 /// The transport of a connection that a program opened itself.
 const TCP: &str = "tcp";

@@ -5,6 +5,10 @@ use std::sync::Arc;
 
 use certus_pki::AltName;
 use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_runtime::boxed;
+use certus_runtime::clock::system_clock;
+use certus_sources::publish::{Follow, empty_credentials};
+use certus_sources::{Development, EnvSource, Ephemeral, FileSource, OwnKeys, Source, SourceError};
 use certus_tls::{AcmeChallenges, Clock};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -15,10 +19,9 @@ use super::error::EndpointError;
 use super::inner::{Inner, PolicyUsers, Rules};
 use super::options::TlsOptions;
 use super::source::TlsSource;
+
 #[cfg(feature = "cluster")]
-use crate::proxy::{Issuer, Succession, related_stand_in};
-use certus_runtime::boxed;
-use certus_runtime::clock::system_clock;
+use certus_node_proxy::credentials::issued::{Issuer, Succession, related_stand_in};
 #[cfg(feature = "cluster")]
 use certus_runtime::metrics::Metrics;
 #[cfg(feature = "cluster")]
@@ -27,10 +30,8 @@ use certus_runtime::ownership::Ownership;
 use certus_sources::acme::{AcmeContext, Keepers, ListenerCertificate};
 #[cfg(feature = "cluster")]
 use certus_sources::publish::sweep;
-use certus_sources::publish::{Follow, empty_credentials};
 #[cfg(feature = "cluster")]
 use certus_sources::vault::VaultSource;
-use certus_sources::{Development, EnvSource, Ephemeral, FileSource, OwnKeys, Source, SourceError};
 
 /// The name in an ephemeral certificate if no id was set.
 const DEFAULT_NAME: &str = "certus-endpoint";

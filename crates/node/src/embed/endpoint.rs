@@ -4,6 +4,10 @@ use std::sync::{Arc, Weak};
 
 use certus_pki::Allow;
 use certus_pki::diagnostic::Explain;
+use certus_runtime::metrics::{Metrics, SourceStatus};
+use certus_runtime::report::audit::AuditEvent;
+use certus_runtime::report::failures::Failures;
+use certus_sources::check_own;
 use certus_tls::{Credentials, CutRecord, Registry};
 use tokio::net::ToSocketAddrs;
 use tokio::sync::{broadcast, watch};
@@ -13,13 +17,9 @@ use super::error::EndpointError;
 use super::inner::Inner;
 use super::listener::{ListenOptions, Listener};
 use super::options::Policy;
+
 #[cfg(feature = "quic")]
 use super::quic::QuicListener;
-use certus_runtime::metrics::{Metrics, SourceStatus};
-use certus_sources::check_own;
-
-use crate::report::audit::AuditEvent;
-use crate::report::failures::Failures;
 
 /// One identity in this process, and everything that listens and connects with it. Clones share it.
 ///

@@ -10,6 +10,7 @@ use certus_pki::defaults;
 use certus_pki::diagnostic::Diagnostic;
 use certus_runtime::boxed;
 use certus_runtime::clock::duration;
+use certus_runtime::listener_options::Limits;
 use certus_runtime::metrics::Side;
 use certus_runtime::net::connect::tune;
 use certus_runtime::net::listen::sockets::Inherited;
@@ -26,7 +27,6 @@ use super::audit::ConnectionPath;
 use super::error::EndpointError;
 use super::inner::{Inner, PolicyUser};
 use super::stream::PeerStream;
-use crate::listener_options::Limits;
 
 /// The most authenticated connections that wait for the application to accept them.
 pub(super) const READY_MAX: usize = 64;

@@ -2,12 +2,12 @@
 
 use certus_pki::csr_policy::NamePattern;
 use certus_pki::{AcceptPolicy, Allow, Diagnostic, KeyPolicy, Lifetime, error_code};
+use certus_runtime::listener_options::accept_policy;
 use certus_sources::{CrlSpec, Needs};
 use certus_tls::{ClientCertificate, Lifecycle, Versions};
 
 use super::error::EndpointError;
 use super::source::{SourceKind, TlsSource};
-use crate::listener_options::accept_policy;
 
 /// The TLS options of an endpoint. Default: mutual TLS 1.3 with every peer that its roots verify.
 ///

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use certus_client::api::{Api, ApiError, PendingApproval};
 use certus_client::files::IdentityDir;
+use certus_node_proxy::credentials::stale_gate::StaleGate;
+use certus_node_proxy::spec::{OnStale, Staleness};
 use certus_os::files::FileError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Certificate, Directive, ErrorCode, JoinToken, Sha256, SpiffeId, UnixTime, error_code};
@@ -29,8 +31,7 @@ use crate::member::kept_file::KeptFile;
 use crate::member::readmission::{self, CertificateRefusals};
 use crate::member::recovery::Recovery;
 use crate::member::renew::{self, RenewError, Renewed, removed_diagnostic};
-use crate::proxy::StaleGate;
-use crate::spec::{OnStale, Staleness};
+
 pub(crate) use unsaved::Disk;
 
 /// Requests that wait for one renewal. More than this is a caller in a loop.

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use certus_client::api::ApiError;
+use certus_node_proxy::spec::Staleness;
 use certus_pki::{Bundle, CertId, Delta, Epoch, Sha256, UnixTime};
+use certus_sources::oidc::OidcSource;
 use certus_tls::Holder;
 use certus_wire::{Malformed, bundle_from_wire, v1};
 use tokio::sync::oneshot;
 
 use crate::member::renew::{RenewError, Renewed};
-use crate::spec::Staleness;
-use certus_sources::oidc::OidcSource;
 
 /// Everything that makes the credential task act.
 pub(crate) enum CredentialEvent {

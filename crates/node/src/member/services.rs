@@ -3,13 +3,13 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Weak;
 
+use certus_node_proxy::directory::Directory;
+use certus_node_proxy::running::Proxy;
 use certus_runtime::net::connect::source_towards;
 use certus_wire::v1;
 use tokio::sync::{RwLock, watch};
 
 use crate::member::kept_file::KeptFile;
-use crate::proxy::Proxy;
-use crate::proxy::directory::Directory;
 
 pub(crate) struct Services {
     /// The newest report.

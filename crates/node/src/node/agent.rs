@@ -1,17 +1,20 @@
 //! Starts an agent: a node without a cluster.
 
-use super::{ForAgent, Node, NodeBuilder, StartError, Startup, notify_previous};
-use crate::config_handle::Settings;
-use crate::proxy::{OwnSources, StaleGate};
-use crate::takeover::Succession;
+use std::path::Path;
+use std::sync::Arc;
+
 use certus_client::files::NodeDir;
+use certus_node_proxy::credentials::agent_credentials::OwnSources;
+use certus_node_proxy::credentials::stale_gate::StaleGate;
 use certus_os::files::FileError;
 use certus_pki::diagnostic::Explain;
 use certus_runtime::boxed;
 use certus_runtime::net::listen::sockets::Inherited;
-use std::path::Path;
-use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
+
+use super::{ForAgent, Node, NodeBuilder, StartError, Startup, notify_previous};
+use crate::config_handle::Settings;
+use crate::takeover::Succession;
 
 impl NodeBuilder<ForAgent> {
     /// Loads or creates the agent's certificate and its end-to-end key, binds every address, and starts the proxy.

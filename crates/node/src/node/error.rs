@@ -1,5 +1,6 @@
 //! Errors of starting a node.
 
+use certus_node_proxy::error::ProxyError;
 use certus_os::files::FileError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::error_code;
@@ -7,7 +8,6 @@ use certus_tls::IdentityError;
 
 use crate::admin::AdminError;
 use crate::member::enrol::EnrolError;
-use crate::proxy::ProxyError;
 
 /// A node that cannot start.
 #[derive(Debug, thiserror::Error)]

@@ -1,10 +1,11 @@
 //! Changes the configuration of a running node.
 
+use certus_node_proxy::error::ProxyError;
+use certus_node_proxy::reload::Reloaded;
 use certus_pki::diagnostic::Explain;
+use certus_sources::oidc::{OidcSource, TokenSource};
 
 use crate::config_handle::Settings;
-use crate::proxy::{ProxyError, Reloaded};
-use certus_sources::oidc::{OidcSource, TokenSource};
 
 impl super::Node {
     /// Replaces all settings. A live connection is closed only if the rules of its listener or peer require it.

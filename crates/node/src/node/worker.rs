@@ -6,6 +6,9 @@ use std::time::Duration;
 use certus_client::api::Api;
 use certus_client::files::NodeDir;
 use certus_client::skew::ClockCheck;
+use certus_node_proxy::credentials::stale_gate::{NEVER, StaleGate};
+use certus_node_proxy::spec::{OnStale, Staleness};
+use certus_node_proxy::traffic;
 use certus_os::files::{installation, names};
 use certus_pki::UnixTime;
 use certus_runtime::boxed;
@@ -23,8 +26,6 @@ use crate::member::events::{EVENTS_QUEUED_MAX, Enforced};
 use crate::member::kept_file::KeptFile;
 use crate::member::services::Services;
 use crate::member::watch::{Reported, run as watch_managers};
-use crate::proxy::{self, StaleGate};
-use crate::spec::{OnStale, Staleness};
 use crate::takeover::Succession;
 
 /// How long a start waits for a manager that neither answers nor refuses the connection. TCP repeats a lost SYN after
@@ -145,7 +146,7 @@ impl NodeBuilder<ForWorker> {
                 JoinMethod::Token | JoinMethod::Approval { .. } => None,
             },
             unused_token,
-            stale: contact == proxy::NEVER,
+            stale: contact == NEVER,
             manager: WatchedManager::default(),
             has_rejected_roots: false,
             watch_lost: None,
@@ -153,10 +154,10 @@ impl NodeBuilder<ForWorker> {
         tasks.spawn(task.run(inbox));
         let (publishing, traffic) = watch::channel(None);
         let publishing =
-            proxy::traffic::publish(Arc::downgrade(&node.proxy), reporting, publishing, credentials.now());
+            traffic::publish(Arc::downgrade(&node.proxy), reporting, publishing, credentials.now());
         tasks.spawn(watch_stop.clone().run_until_cancelled_owned(publishing));
         let (offering, offers) = watch::channel(None);
-        let offering = proxy::traffic::offers::publish(Arc::downgrade(&node.proxy), offering);
+        let offering = traffic::offers::publish(Arc::downgrade(&node.proxy), offering);
         tasks.spawn(watch_stop.clone().run_until_cancelled_owned(offering));
         let directory = node.proxy.read().await.directory();
         let services = Services::load(offers, directory, replicas, Arc::downgrade(&node.proxy)).await;
@@ -213,8 +214,8 @@ fn initial_contact(stale: &StaleGate, staleness: Staleness, clock: &certus_tls::
     match staleness.then {
         OnStale::Open => clock(),
         OnStale::Closed => {
-            stale.close(proxy::NEVER);
-            proxy::NEVER
+            stale.close(NEVER);
+            NEVER
         }
     }
 }

@@ -11,6 +11,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use certus_client::files::NodeDir;
+use certus_node_proxy::running::Proxy;
 use certus_runtime::net::listen::sockets::{Listening, Open};
 use certus_runtime::ownership::Ownership;
 use tokio::net::UnixStream;
@@ -20,7 +21,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::messages;
 use crate::member::events::CredentialEvent;
-use crate::proxy::Proxy;
 
 /// The protocol of the upgraded connection.
 pub(super) const PROTOCOL: &str = "certus-takeover/1";

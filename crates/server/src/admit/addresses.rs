@@ -6,10 +6,10 @@ use certus_ca::{
     Wish,
 };
 use certus_pki::Diagnostic;
+use certus_server_core::issuing::admission::Judgement;
+use certus_server_core::state::replicated_state::StateError;
 
 use crate::context::ManagerContext;
-use crate::issuing::admission::Judgement;
-use crate::state::replicated_state::StateError;
 
 /// The addresses in a verified token.
 pub(super) struct Shown<'a> {

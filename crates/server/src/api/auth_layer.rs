@@ -14,6 +14,8 @@ use std::task::{Context, Poll};
 
 use certus_pki::escape::shorten;
 use certus_pki::{Diagnostic, Explain, Role, error_code};
+use certus_server_core::state::replicated_state::StateError;
+use certus_server_core::state::{hurry, requester};
 use certus_wire::status::to_status;
 use certus_wire::{HURRY_HEADER, OUTDATED_HEADER};
 use tonic::body::Body;
@@ -27,8 +29,6 @@ use self::unconfirmed::Access;
 use super::Caller;
 use super::authorise::{self, IfOutdated};
 use crate::context::ManagerContext;
-use crate::state::replicated_state::StateError;
-use crate::state::{hurry, requester};
 
 /// Adds an [`AuthService`] before a service.
 #[derive(Clone)]

@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use certus_ca::{Candidate, JoinRequest, Login, NodeState, Refusal};
 use certus_pki::{Diagnostic, Explain, NodeId, Role, SpiffeId, error_code};
+use certus_server_core::issuing::admission::{Proof, service_accounts};
+use certus_server_core::issuing::issuance::IssueError;
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::v1;
 use tonic::{Request, Response, Status};
 use tracing::info;
@@ -16,10 +19,7 @@ use super::{Caller, refuse, too_old};
 use crate::admit::{Application, admit, optional_id};
 use crate::approvals;
 use crate::context::ManagerContext;
-use crate::issuing::admission::{Proof, service_accounts};
-use crate::issuing::issuance::IssueError;
 use crate::life_cycle::forget_for_successor;
-use crate::state::replicated_state::StateError;
 
 pub(crate) struct Bootstrap {
     pub(crate) context: Arc<ManagerContext>,

@@ -24,6 +24,9 @@ use certus_ca::{Command, CreateToken, Reply};
 use certus_client::view::gaps;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Directive, Epoch, Grant, JoinToken, Lifetime, Role, SpiffeId, error_code};
+use certus_server_core::issuing::tokens;
+use certus_server_core::state::replicated_state::StateError;
+use certus_server_public::crl::Supply;
 use certus_wire::rpc::Incoming;
 use certus_wire::v1::rotate_root_request::Step;
 use certus_wire::{epoch_to_wire, parsed, v1};
@@ -34,10 +37,7 @@ use super::resolve_name::{self, Named};
 use super::{caller_of, enforcement, peer_of, programs, refuse, reports, restored, services};
 use crate::approvals;
 use crate::context::ManagerContext;
-use crate::crl::Supply;
-use crate::issuing::tokens;
 use crate::managers::remove::revoke_compromised::Reporter;
-use crate::state::replicated_state::StateError;
 
 /// The longest wait for committed changes to reach this manager's own credentials. That takes milliseconds.
 const ADOPTED_WITHIN: Duration = Duration::from_secs(1);
@@ -159,7 +159,7 @@ impl v1::cluster_server::Cluster for Cluster {
         planned.map_err(|error| self.refused(&error))?;
         let role = create.role;
         if role == certus_pki::Role::Manager {
-            crate::state::company::require_room_for_issuer(&self.context.state)?;
+            certus_server_core::state::company::require_room_for_issuer(&self.context.state)?;
         }
         let id = create.id.as_ref().map_or_else(|| "any".to_owned(), ToString::to_string);
         let subject = request.into_inner().subject;

@@ -5,13 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 
 use certus_client::view::format::short_node;
 use certus_pki::{Peer, Role, ServiceName, SpiffeId, UnixTime};
+use certus_server_core::state::directory::Service;
+use certus_server_core::state::group::REPLY_WITHIN;
+use certus_server_core::state::manager_clients::ManagerClient;
 use certus_wire::v1;
 
 use super::reports::is_revoked;
 use crate::context::ManagerContext;
-use crate::state::directory::Service;
-use crate::state::group::REPLY_WITHIN;
-use crate::state::manager_clients::ManagerClient;
 
 /// The most replicas and callers that a list names for each service.
 const NAMED_MAX: usize = 4;

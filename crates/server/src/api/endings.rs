@@ -7,13 +7,13 @@ use certus_client::view::alarms::{About, Alarm, Ending, Kind, route_parties};
 use certus_client::view::flows::{self, Row};
 use certus_client::view::format::of_service;
 use certus_client::view::judgement::{NodeState, State};
+use certus_server_core::state::replicated_state::StateError;
+use certus_server_core::state::view::Seen;
 use certus_wire::v1;
 
 use super::cluster::Cluster;
 use super::node_list::node_record;
 use super::{reports, resolve_name, services};
-use crate::state::replicated_state::StateError;
-use crate::state::view::Seen;
 use crate::webhook::Observer;
 use crate::webhook::failed_pairs::FailedPairs;
 

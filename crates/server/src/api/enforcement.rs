@@ -6,13 +6,13 @@ use certus_ca::store::{StoreError, View};
 use certus_ca::{Cursor, NodeFilter, NodeState};
 use certus_pki::{Role, SpiffeId, UnixTime};
 use certus_raft::MemberId;
+use certus_server_core::state::view::Connected;
 use certus_wire::v1;
 use tonic::Status;
 
 use super::page::PAGE;
 use super::refuse;
 use crate::context::ManagerContext;
-use crate::state::view::Connected;
 
 /// The maximum number of nodes that one reply lists for each state.
 pub(super) const NAMED_MAX: usize = 1000;

@@ -8,6 +8,7 @@ use certus_client::view::flows::is_called;
 use certus_client::view::node::unrecorded_hint;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{SpiffeId, UnixTime, error_code};
+use certus_server_core::state::view::failures_of;
 use certus_wire::{cert_id_to_wire, v1};
 use tonic::Status;
 
@@ -18,7 +19,6 @@ use super::page::{cursor, page_of};
 use super::resolve_name::{self, Named};
 use super::tokens::tokens_to_wire;
 use super::{refuse, restored, services};
-use crate::state::view::failures_of;
 
 /// Valid certificates listed for one name: a healthy holder has two.
 const LISTED_CERTS_MAX: usize = 100;
@@ -209,7 +209,8 @@ impl Cluster {
         let managers = self.context.managers.on_record()?;
         let lifetimes = self.context.state.read(|view| {
             let terms = node.admitted_by.map(|token| certus_ca::terms(view, &token)).transpose()?.flatten();
-            let of_cluster = certus_ca::cluster_state(view)?.map(|cluster| cluster.lifetime_of(identity.role));
+            let of_cluster =
+                certus_ca::cluster_state(view)?.map(|cluster| cluster.lifetime_of(identity.role));
             Ok((terms.and_then(|terms| terms.leaf_lifetime), of_cluster))
         });
         let (of_token, of_cluster) = lifetimes?;

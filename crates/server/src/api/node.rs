@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use certus_ca::RenewRequest;
 use certus_pki::{Features, Role};
+use certus_server_core::issuing::admission::Proof;
 use certus_wire::rpc::{Incoming, Outgoing};
 use certus_wire::v1;
 use parking_lot::Mutex;
@@ -25,7 +26,6 @@ use super::directory::Reporter;
 use super::{Caller, caller_of, identity_of, peer_of, programs, refuse, too_old};
 use crate::admit::{Application, admit, optional_id};
 use crate::context::ManagerContext;
-use crate::issuing::admission::Proof;
 
 /// Updates queued for a slow node. When the queue is full, its watcher waits and then continues from the
 /// table.

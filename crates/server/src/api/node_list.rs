@@ -6,6 +6,7 @@ use certus_ca::store::{StoreError, View};
 use certus_ca::{CertRecord, Cursor, NodeFilter, NodeRecord, NodeState, Standings};
 use certus_client::view::judgement;
 use certus_pki::{Role, SpiffeId, UnixTime};
+use certus_server_core::state::view::{Seen, failures_of};
 use certus_wire::{cert_id_to_wire, parsed, v1};
 use tonic::Status;
 
@@ -13,7 +14,6 @@ use super::cluster::Cluster;
 use super::enforcement::{gaps_of, later_generation};
 use super::page::{cursor, page_of};
 use super::refuse;
-use crate::state::view::{Seen, failures_of};
 
 /// The first byte of a cursor with `worst_first`: among the nodes that need attention, or among the others.
 const FIRST: u8 = 1;

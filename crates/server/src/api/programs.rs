@@ -4,14 +4,14 @@ use certus_ca::{Refusal, ServiceHolder, ServiceProfile, ServiceRefusal, ServiceR
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::escape::shorten;
 use certus_pki::{Lifetime, Lineage, Peer, San, SpiffeId, Subject, UnixTime, error_code};
+use certus_server_core::issuing::issuance::IssueError;
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::v1::certify_request::Holder;
 use certus_wire::{csr_of, parsed, v1};
 use tracing::{debug, info};
 
 use super::auth_layer::is_on_record;
 use crate::context::ManagerContext;
-use crate::issuing::issuance::IssueError;
-use crate::state::replicated_state::StateError;
 
 /// The prefix of an e-mail address among the names of a request.
 const EMAIL: &str = "email:";

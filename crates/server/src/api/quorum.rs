@@ -6,6 +6,8 @@ use std::sync::Arc;
 use certus_ca::Command;
 use certus_raft::limits::BATCH_COMMANDS;
 use certus_raft::{ProposeError, sender_of};
+use certus_server_core::keys::tokens::keys_on_record;
+use certus_server_core::state::requester::{self, Requester};
 use certus_wire::rpc::{Incoming, Outgoing};
 use certus_wire::v1;
 use certus_wire::v1::proposed::Kind;
@@ -17,10 +19,8 @@ use super::auth_layer::unconfirmed;
 use super::raft_sender::{is_newer_than_state, may_send_as};
 use super::{Caller, caller_of, enforcement, refuse};
 use crate::context::ManagerContext;
-use crate::keys::tokens::keys_on_record;
 use crate::life_cycle::{clock, trials};
 use crate::managers::register::RegistrationRequest;
-use crate::state::requester::{self, Requester};
 
 pub(crate) struct Quorum {
     pub(crate) context: Arc<ManagerContext>,
@@ -224,7 +224,7 @@ impl v1::quorum_server::Quorum for Quorum {
         &self,
         _: Request<v1::FollowDirectoryRequest>,
     ) -> Answer<Outgoing<v1::DirectoryChanges>> {
-        let changes = crate::state::directory::changes(self.context.directory.clone());
+        let changes = certus_server_core::state::directory::changes(self.context.directory.clone());
         Ok(Response::new(Box::pin(
             changes.take_until(self.context.stopping.clone().cancelled_owned()).map(Ok),
         )))

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use certus_ca::{LifeCycleCommand, NodeState};
 use certus_pki::escape::shorten;
 use certus_pki::{Diagnostic, Explain, SpiffeId, error_code};
+use certus_server_core::state::requester;
 use parking_lot::Mutex;
 use tonic::Status;
 use tonic::body::Body;
@@ -23,7 +24,6 @@ use super::Caller;
 use super::auth_layer::is_on_record;
 use super::authorise::{Requirement, requirement};
 use crate::context::ManagerContext;
-use crate::state::requester;
 
 /// Refusals that a manager records in [`PERIOD`] for one caller and one call. The bound is for each call, so
 /// that harmless attempts cannot hide others.

@@ -10,14 +10,14 @@ use certus_client::view::gaps;
 use certus_client::view::judgement::FAILING_FOR;
 use certus_pki::{CertId, SpiffeId};
 use certus_raft::storage::{StateView, blocking};
+use certus_server_core::state::group::REPLY_WITHIN;
+use certus_server_core::state::manager_clients::ManagerClient;
+use certus_server_core::state::replicated_state::StateError;
+use certus_server_core::state::reports::merge;
 use certus_wire::traffic::serial_end;
 use certus_wire::v1;
 
 use crate::context::ManagerContext;
-use crate::state::group::REPLY_WITHIN;
-use crate::state::manager_clients::ManagerClient;
-use crate::state::replicated_state::StateError;
-use crate::state::reports::merge;
 
 /// How long the reply to a revocation waits for the reports at other managers. One that hangs must not hold it up.
 const AFTER_COMMIT_WITHIN: Duration = Duration::from_millis(300);

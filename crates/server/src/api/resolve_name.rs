@@ -98,8 +98,8 @@ fn matches(view: &dyn View, name: &str) -> Result<Result<Vec<Named>, Diagnostic>
 
 /// Returns `workload/web` for `spiffe://prod/workload/web` in the cluster `prod`, and any other name as it is.
 fn without_cluster_of_workload<'a>(view: &dyn View, name: &'a str) -> Result<&'a str, StoreError> {
-    let path =
-        certus_ca::cluster_state(view)?.and_then(|cluster| name.strip_prefix(&format!("{}/", cluster.name.uri())));
+    let path = certus_ca::cluster_state(view)?
+        .and_then(|cluster| name.strip_prefix(&format!("{}/", cluster.name.uri())));
     Ok(path.filter(|path| path.starts_with("workload/")).unwrap_or(name))
 }
 

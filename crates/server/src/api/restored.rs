@@ -10,13 +10,13 @@ use certus_ca::{
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{CertId, Grant, KeptTrust, Reason, Role, SpiffeId, error_code};
+use certus_server_core::issuing::kept_reports::{holder_name, rejected};
+use certus_server_core::issuing::unknown_certificates::Seen;
+use certus_server_public::crl::NODES_RETURN_WITHIN;
 use certus_wire::status::explanation_to_wire;
 use certus_wire::{cert_id_to_wire, kept_from_wire, kept_to_wire, names, v1};
 
 use crate::context::ManagerContext;
-use crate::crl::NODES_RETURN_WITHIN;
-use crate::issuing::kept_reports::{holder_name, rejected};
-use crate::issuing::unknown_certificates::Seen;
 
 /// Certificates that one manager lists: each costs the check of a signature.
 const LISTED_MAX: usize = 1000;

@@ -14,6 +14,7 @@ use certus_ca::{
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{CertId, Lifetime, San, SpiffeId, TokenId, UnixTime, error_code};
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::{cert_id_to_wire, parsed, v1};
 use tracing::info;
 
@@ -21,7 +22,6 @@ use super::page::{cursor, page_of};
 use super::tokens::tokens_to_wire;
 use crate::context::ManagerContext;
 use crate::public_port::crl_routes::ROOTS_PATH;
-use crate::state::replicated_state::StateError;
 
 /// How long the creation of a token waits for the issuers of other managers. Clients wait ten seconds for a
 /// reply.

@@ -3,11 +3,11 @@
 use certus_ca::{IssuerPurpose, IssuerState};
 use certus_pki::UnixTime;
 use certus_raft::storage::StateView;
+use certus_server_core::keys::ManagerDir;
+use certus_server_core::keys::signing_root::{former_root, signing_root};
 use serde::{Deserialize, Serialize};
 
 use super::BackupError;
-use crate::keys::ManagerDir;
-use crate::keys::signing_root::{former_root, signing_root};
 
 /// A key that the manager of a backup uses, and that the backup does not contain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

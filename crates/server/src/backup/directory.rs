@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use aws_lc_rs::hmac;
 use certus_pki::{Passphrase, SpiffeId, UnixTime};
+use certus_server_core::keys::sealing::SealingKey;
 
 use super::{Backup, BackupError, read};
-use crate::keys::sealing::SealingKey;
 
 const PREFIX: &str = "certus-";
 const SUFFIX: &str = ".backup";

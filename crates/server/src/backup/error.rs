@@ -10,10 +10,9 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{NodeId, Sha256, error_code};
 use certus_raft::storage::StorageError;
 use certus_raft::{OpenError, SnapshotError};
-
-use crate::keys::KeysError;
-use crate::keys::key_wrap::LockError;
-use crate::state::replicated_state::StateError;
+use certus_server_core::keys::KeysError;
+use certus_server_core::keys::key_wrap::LockError;
+use certus_server_core::state::replicated_state::StateError;
 
 /// A backup could not be made, read or restored.
 #[derive(Debug, thiserror::Error)]

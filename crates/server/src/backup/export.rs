@@ -18,6 +18,9 @@ use certus_ca::LifeCycleCommand;
 use certus_pki::{Explain, UnixTime};
 use certus_raft::storage::{StateView, blocking};
 use certus_raft::{Outgoing, SnapshotRows, SnapshotVerifier};
+use certus_server_core::keys::signing_root::signing_root;
+use certus_server_core::keys::{CLUSTER_KEY, KeysError, ManagerDir};
+use certus_server_core::state::replicated_state::StateError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::{info, warn};
@@ -27,9 +30,6 @@ use super::encryption::{BACKUP_FORMAT, BackupKey, HEAD, Head, Sealer};
 use super::records::{self, Kind, LISTS, Manifest, RECORD_HEAD, Unconfirmed, is_plain_name};
 use super::{BackupError, absent_keys, directory};
 use crate::context::ManagerContext;
-use crate::keys::signing_root::signing_root;
-use crate::keys::{CLUSTER_KEY, KeysError, ManagerDir};
-use crate::state::replicated_state::StateError;
 
 /// The maximum number of concurrent backups: each backup keeps old pages from being freed, and reads the
 /// whole store.

@@ -27,6 +27,10 @@ use certus_pki::{
 use certus_raft::limits::Cadence;
 use certus_raft::storage::{Durability, Storage, StorageError, blocking};
 use certus_raft::{FIRST_MEMBER, NoPeers, Replica, SnapshotEnd, SnapshotRows, init_single_voter};
+use certus_server_core::keys::sealing::SealingKey;
+use certus_server_core::keys::{CLUSTER_KEY, KeysError, ManagerDir, StoredKey, fresh_serial};
+use certus_server_core::state::replicated_state::{CaMachine, ReplicatedState};
+use certus_server_public::public_port_options::PublicPortOptions;
 use certus_tls::Clock;
 
 use self::generation::{NewGeneration, begin};
@@ -34,9 +38,6 @@ use super::BackupError;
 use super::encryption::BackupKey;
 use super::read::{self, Backup, Progress};
 use super::records::{Discard, LISTS, Sink};
-use crate::keys::sealing::SealingKey;
-use crate::keys::{CLUSTER_KEY, KeysError, ManagerDir, StoredKey, fresh_serial};
-use crate::state::replicated_state::{CaMachine, ReplicatedState};
 
 /// Chunks of rows written in one transaction: they are held in memory until then.
 const CHUNKS_AT_ONCE: usize = 64;
@@ -252,16 +253,16 @@ async fn build(
     if let Some(listen) = options.listen {
         dir.write_listen(listen).map_err(BackupError::Keys)?;
         // A copy with the cluster's keys must not serve its ACME clients. A drill could take the port of a manager that restarts.
-        let mut public = dir.public_port().map_err(BackupError::Keys)?;
+        let mut public = PublicPortOptions::stored(dir).map_err(BackupError::Keys)?;
         if options.is_drill {
             public.listen = Some(crate::PublicListen::Off);
-            dir.write_public_port(&public).map_err(BackupError::Keys)?;
+            public.store(dir).map_err(BackupError::Keys)?;
         } else if let Some(crate::PublicListen::At(address)) = &mut public.listen
             && listen.ip().is_loopback()
             && !address.ip().is_loopback()
         {
             address.set_ip(listen.ip());
-            dir.write_public_port(&public).map_err(BackupError::Keys)?;
+            public.store(dir).map_err(BackupError::Keys)?;
         }
         dir.write_advertise(&crate::managers::announce::dialable(listen)).map_err(BackupError::Keys)?;
     }

@@ -3,11 +3,10 @@
 use std::time::Instant;
 
 use certus_pki::{Diagnostic, UnixTime};
+use certus_server_public::crl::ListFault;
 use certus_wire::status::explanation_to_wire;
 use certus_wire::v1;
 use parking_lot::Mutex;
-
-use crate::crl::ListFault;
 
 /// The state of the trials between two calls.
 #[derive(Default)]

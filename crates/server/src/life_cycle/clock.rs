@@ -9,6 +9,8 @@ use axum::routing::post;
 use certus_ca::{Command, LifeCycleCommand};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{SpiffeId, UnixTime};
+use certus_server_core::state::migration::{migrate, migrate_alone};
+use certus_server_core::state::replicated_state::{ReplicatedState, StateError};
 use certus_tls::Clock;
 use certus_wire::v1;
 use serde::{Deserialize, Serialize};
@@ -17,8 +19,6 @@ use tracing::warn;
 use crate::admin_socket::answer;
 use crate::context::ManagerContext;
 use crate::managers::recover::open_only_voter;
-use crate::state::migration::{migrate, migrate_alone};
-use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// The longest wait for a leader: managers whose clocks have jumped elect none.
 const LEADER_WITHIN: Duration = Duration::from_secs(8);

@@ -6,13 +6,13 @@ use certus_ca::{IssuerPurpose, IssuerState, IssuerView, LifeCycleCommand};
 use certus_client::view::effects::revoke_intermediates;
 use certus_hsm::{KeyUri, TokenKey};
 use certus_pki::{Diagnostic, error_code};
+use certus_server_core::keys::IssuingKey;
+use certus_server_core::keys::signing_key::SigningKey;
 use certus_wire::status::explanation_to_wire;
 use certus_wire::v1;
 use tracing::{debug, error, info, warn};
 
 use crate::context::ManagerContext;
-use crate::keys::IssuingKey;
-use crate::keys::signing_key::SigningKey;
 
 /// Each check is a signature, for which clouds charge.
 const CHECK_EVERY: Duration = Duration::from_secs(10);

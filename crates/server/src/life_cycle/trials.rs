@@ -9,12 +9,12 @@ use certus_ca::{ClusterState, IssuerPurpose, IssuerState, IssuerView};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::verify::verify_peer;
 use certus_pki::{Certificate, Purpose, UnixTime, error_code};
+use certus_server_core::issuing::issuance::REPLACED_WITHIN;
+use certus_server_core::keys::signing_root::SigningRoot;
+use certus_server_core::state::replicated_state::StateError;
 
 use crate::context::ManagerContext;
 use crate::context::health::Health;
-use crate::issuing::issuance::REPLACED_WITHIN;
-use crate::keys::signing_root::SigningRoot;
-use crate::state::replicated_state::StateError;
 
 /// How long a success is reused: anybody who reaches the port for probes can ask.
 const REUSED_FOR: Duration = Duration::from_secs(1);

@@ -4,11 +4,11 @@ use certus_ca::NodeState;
 use certus_ca::store::{StoreError, View};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{JoinToken, Lifetime, NodeId, Reason, Role, Sha256, SpiffeId, error_code};
+use certus_server_core::issuing::tokens::replacing_token;
+use certus_server_core::state::replicated_state::StateError;
 use tracing::info;
 
 use super::Manager;
-use crate::issuing::tokens::replacing_token;
-use crate::state::replicated_state::StateError;
 
 impl Manager {
     /// Returns true if this manager is the leader, and a majority has confirmed that recently.

@@ -11,12 +11,12 @@ use axum::routing::post;
 use certus_ca::NodeState;
 use certus_pki::{Diagnostic, Explain, Grant, Lifetime, Role, SpiffeId, error_code};
 use certus_runtime::clock::duration;
+use certus_server_core::state::replicated_state::StateError;
 use serde_json::{Value, json};
 use tracing::warn;
 
 use crate::admin_socket::answer;
 use crate::context::ManagerContext;
-use crate::state::replicated_state::StateError;
 
 /// The longest period: a removal in this time would not reach the manager.
 const PERIOD_MAX: Lifetime = Lifetime::from_hours(24);

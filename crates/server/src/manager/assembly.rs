@@ -8,23 +8,37 @@ use certus_os::files::installation;
 use certus_pki::{Issuer, SpiffeId};
 use certus_runtime::metrics::Metrics;
 use certus_runtime::pacer::Pacer;
+use certus_server_core::issuing::approval_queue::ApprovalQueue;
+use certus_server_core::issuing::issuance::Issuance;
+use certus_server_core::issuing::issuer_keeper::IssuerKeeper;
+use certus_server_core::issuing::issuers::Issuers;
+use certus_server_core::issuing::list_gate::ListGate;
+use certus_server_core::issuing::own_certificate::OwnCertificate;
+use certus_server_core::issuing::services::ServiceIssuance;
+use certus_server_core::issuing::trust_updates::TrustUpdates;
+use certus_server_core::issuing::unknown_certificates::UnknownCertificates;
+use certus_server_core::keys::{IssuingKey, ManagerDir};
+use certus_server_core::metrics::ManagerMetrics;
+use certus_server_core::state::contact::Contact;
+use certus_server_core::state::copies::Copies;
+use certus_server_core::state::directory::Directory;
+use certus_server_core::state::fan_out::FanOut;
+use certus_server_core::state::group::{Managers, expired_worker};
+use certus_server_core::state::older_data::OlderData;
+use certus_server_core::state::presence::Presence;
+use certus_server_core::state::rejected_nodes::RejectedNodes;
+use certus_server_core::state::replicated_state::ReplicatedState;
+use certus_server_core::state::reports::Reports;
+use certus_server_core::state::view::ClusterView;
+use certus_server_core::throttle::rate_limit::RateLimit;
+use certus_server_core::throttle::rejection_log::RejectionLog;
+use certus_server_public::crl::RevocationLists;
 use certus_tls::Publisher;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::context::ManagerContext;
-use crate::crl::RevocationLists;
-use crate::issuing::approval_queue::ApprovalQueue;
-use crate::issuing::issuance::Issuance;
-use crate::issuing::issuer_keeper::IssuerKeeper;
-use crate::issuing::issuers::Issuers;
-use crate::issuing::list_gate::ListGate;
-use crate::issuing::own_certificate::OwnCertificate;
-use crate::issuing::services::ServiceIssuance;
-use crate::issuing::trust_updates::TrustUpdates;
-use crate::issuing::unknown_certificates::UnknownCertificates;
-use crate::keys::{IssuingKey, ManagerDir};
 use crate::managers::addresses::AddressCheck;
 use crate::managers::announce::Announcement;
 use crate::managers::former::FormerManagers;
@@ -32,23 +46,9 @@ use crate::managers::register::Registration;
 use crate::managers::remove::distrusted::Distrusted;
 use crate::managers::remove::notice::RemovalNotice;
 use crate::managers::remove::removal::Removal;
-use crate::metrics::ManagerMetrics;
 use crate::root::data_key::RootDataKey;
 use crate::root::offline::OfflineRoot;
 use crate::root::rotation::RootRotator;
-use crate::state::contact::Contact;
-use crate::state::copies::Copies;
-use crate::state::directory::Directory;
-use crate::state::fan_out::FanOut;
-use crate::state::group::{Managers, expired_worker};
-use crate::state::older_data::OlderData;
-use crate::state::presence::Presence;
-use crate::state::rejected_nodes::RejectedNodes;
-use crate::state::replicated_state::ReplicatedState;
-use crate::state::reports::Reports;
-use crate::state::view::ClusterView;
-use crate::throttle::rate_limit::RateLimit;
-use crate::throttle::rejection_log::RejectionLog;
 use crate::webhook::Webhook;
 
 /// The handles that most components share.
@@ -99,7 +99,7 @@ impl Handles {
         let managers = Arc::new(Managers::new(identity.clone(), state.clone()));
         managers.addresses.send_replace(vec![address.clone()]);
         let _ = dir.tokens.others.set(crate::root::token::ask_others(&managers));
-        let copies = Arc::new(Copies::new());
+        let copies = Arc::new(Copies::default());
         let rejected_nodes = Arc::new(RejectedNodes::default());
         let view = Arc::new(ClusterView {
             managers: managers.clone(),
@@ -199,7 +199,7 @@ impl Handles {
             ),
             revocation_lists,
             removed,
-            contact: Contact::new(),
+            contact: Contact::default(),
             trials: Default::default(),
             older_data: OlderData::new(managers.clone()),
             addresses: AddressCheck::new(managers.clone()),
@@ -213,10 +213,10 @@ impl Handles {
             recovering: tokio::sync::Mutex::default(),
             former_managers: FormerManagers::new(managers.clone(), dir.clone()),
             services,
-            admission: crate::issuing::admission::Admission::new(state.clone(), dir.clone()),
+            admission: certus_server_core::issuing::admission::Admission::new(state.clone(), dir.clone()),
             acme: std::sync::OnceLock::new(),
             public_port_fault: parking_lot::Mutex::default(),
-            rate: RateLimit::new(),
+            rate: RateLimit::default(),
             rejections: RejectionLog::default(),
             identity,
             dir,

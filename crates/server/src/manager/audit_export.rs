@@ -14,13 +14,13 @@ use std::time::{Duration, Instant};
 
 use certus_raft::storage::blocking;
 use certus_runtime::metrics::{Metrics, SideTask};
+use certus_server_core::state::replicated_state::ReplicatedState;
 use certus_wire::v1;
 use serde_json::{Map, Value, json};
 use tracing::{info, warn};
 
 use crate::api::audit_entries;
 use crate::context::ManagerContext;
-use crate::state::replicated_state::ReplicatedState;
 use output::Output;
 
 /// How often to poll for new records. An operator who revokes does not wait for the export.
@@ -137,8 +137,9 @@ impl Export {
 
     fn entries(&self, after: u64, limit: usize) -> io::Result<Vec<v1::AuditEntry>> {
         let after = certus_ca::after_audit_record(after);
-        let entries =
-            self.state.scan(|view| audit_entries(view, certus_ca::list_audit(view, Some(&after), limit)?.items));
+        let entries = self
+            .state
+            .scan(|view| audit_entries(view, certus_ca::list_audit(view, Some(&after), limit)?.items));
         entries.map_err(|error| io::Error::other(error.to_string()))
     }
 

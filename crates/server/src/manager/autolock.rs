@@ -18,6 +18,10 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::key::Passphrase;
 use certus_pki::{ClusterName, error_code};
 use certus_raft::storage::blocking;
+use certus_server_core::keys::key_wrap::WrappedKey;
+use certus_server_core::keys::sealing::SealingKey;
+use certus_server_core::keys::{KeysError, ManagerDir, StoredKey};
+use certus_server_core::state::group::Managers;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -25,10 +29,6 @@ use tracing::{info, warn};
 
 use crate::admin_socket::{answer, secret_text};
 use crate::error::StartError;
-use crate::keys::key_wrap::WrappedKey;
-use crate::keys::sealing::SealingKey;
-use crate::keys::{KeysError, ManagerDir, StoredKey};
-use crate::state::group::Managers;
 
 /// The pause after the first wrong key. It doubles with each further one. A mistyped key costs a moment, and
 /// guessing through the socket is never faster than the 0.2 s that an attempt on a copy of the file costs.

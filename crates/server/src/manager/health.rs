@@ -4,13 +4,13 @@ use std::sync::atomic::Ordering;
 
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Root, SpiffeId, error_code};
+use certus_server_core::issuing::list_gate;
+use certus_server_core::metrics::RaftStatus;
+use certus_server_core::state::group::Managers;
 use certus_wire::v1;
 
 use crate::context::ManagerContext;
-use crate::issuing::list_gate;
 use crate::life_cycle::trials;
-use crate::metrics::RaftStatus;
-use crate::state::group::Managers;
 
 /// The store's files whose sizes are metrics.
 const STORE_FILES: [&str; 2] = ["log.redb", "state.redb"];

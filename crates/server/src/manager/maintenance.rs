@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use certus_server_core::issuing::list_gate::LOOK_MIN;
+use certus_server_core::issuing::overdue::watch_deadlines;
+use certus_server_core::state::directory::follow_others;
+use certus_server_core::state::features::{FEATURE_POLL_INTERVAL, adopt_features};
+use certus_server_core::state::migration;
 use certus_tls::sweep_each_second;
 use tokio_util::task::TaskTracker;
 use tracing::error;
 
 use crate::api::Cluster;
 use crate::context::ManagerContext;
-use crate::issuing::list_gate::LOOK_MIN;
-use crate::issuing::overdue::watch_deadlines;
 use crate::managers::membership_sync::MembershipSync;
-use crate::state::directory::follow_others;
-use crate::state::features::{FEATURE_POLL_INTERVAL, adopt_features};
-use crate::state::migration;
 
 type Task = fn(Arc<ManagerContext>) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 

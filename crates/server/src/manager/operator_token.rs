@@ -16,11 +16,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{JoinToken, Lifetime, NodeId, Role, error_code};
+use certus_server_core::issuing::tokens::replacing_token;
 use tracing::warn;
 
 use crate::admin_socket::answer;
 use crate::context::ManagerContext;
-use crate::issuing::tokens::replacing_token;
 
 /// The lifetime of the token, which the requesting command uses at once.
 const TTL: Lifetime = Lifetime::from_minutes(5);

@@ -9,12 +9,12 @@ use certus_pki::defaults::{CLOCK_BEHIND_MAX, CLOCK_LEAP_MAX};
 use certus_pki::{Bundle, Epoch, Rejection, Role, Sha256, SpiffeId, UnixTime};
 use certus_raft::Replica;
 use certus_raft::storage::Storage;
+use certus_server_core::keys::{IssuingKey, KeysError, ManagerDir};
+use certus_server_core::state::replicated_state::clock_check::ClockError;
+use certus_server_core::state::replicated_state::{CaMachine, ReplicatedState, StateError};
 use certus_tls::{Identity, PublishError, Snapshot};
 
 use crate::error::StartError;
-use crate::keys::{IssuingKey, KeysError, ManagerDir};
-use crate::state::replicated_state::clock_check::ClockError;
-use crate::state::replicated_state::{CaMachine, ReplicatedState, StateError};
 
 /// The identity of a manager, as it was stored.
 pub(crate) struct StoredManager {

@@ -2,10 +2,10 @@
 
 use certus_pki::SpiffeId;
 use certus_runtime::clock::system_clock;
+use certus_server_core::issuing::init::{InitOptions, init_cluster};
 use tempfile::TempDir;
 
 use super::{Manager, ManagerOptions};
-use crate::issuing::init::{InitOptions, init_cluster};
 
 /// The only manager of a new cluster.
 pub(crate) struct SingleManager {

@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use certus_pki::{Diagnostic, error_code};
 use certus_runtime::net::resolve::resolve;
+use certus_server_core::state::group::Managers;
 use parking_lot::Mutex;
 use tracing::{info, warn};
-
-use crate::state::group::Managers;
 
 /// How often names are resolved: the result changes when a machine or a network does.
 const CHECK_EVERY: Duration = Duration::from_secs(30);

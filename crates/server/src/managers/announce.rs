@@ -14,6 +14,9 @@ use certus_pki::{SpiffeId, host_port};
 use certus_raft::OpenError;
 use certus_runtime::metrics::Metrics;
 use certus_runtime::renewal_schedule::retry_after;
+use certus_server_core::keys::{KeysError, ManagerDir};
+use certus_server_core::state::group::Managers;
+use certus_server_core::state::manager_clients::{KnownManager, ManagerClients};
 use certus_tls::Publisher;
 use certus_wire::v1;
 use certus_wire::v1::proposed::Kind;
@@ -23,9 +26,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::error::StartError;
-use crate::keys::{KeysError, ManagerDir};
-use crate::state::group::Managers;
-use crate::state::manager_clients::{KnownManager, ManagerClients};
 
 /// The timeout of an announcement. The leader commits the address within it; a follower answers at once.
 const REPLY_WITHIN: Duration = Duration::from_secs(3);

@@ -11,16 +11,15 @@ use std::time::{Duration, Instant};
 use certus_ca::{Restore, journal};
 use certus_client::api::ask_to_give_way;
 use certus_pki::{Diagnostic, SpiffeId, UnixTime, error_code};
+use certus_server_core::keys::ManagerDir;
+use certus_server_core::state::contact::Contact;
+use certus_server_core::state::group::Managers;
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::v1;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
-
-use crate::keys::ManagerDir;
-use crate::state::contact::Contact;
-use crate::state::group::Managers;
-use crate::state::replicated_state::StateError;
 
 /// The pause between two rounds of calls. A node that is with a lost manager learns of no revocation.
 const CALL_EVERY: Duration = Duration::from_secs(3);

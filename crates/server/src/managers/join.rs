@@ -14,7 +14,6 @@ use certus_ca::IssuerPurpose;
 use certus_client::api::{ExpectedManager, manager_channel};
 use certus_client::files::{KeyLock, NodeDir, Stored};
 use certus_hsm::KeyPlace;
-pub(crate) use certus_node::enrol;
 use certus_node::{EnrolError, EnrolOptions};
 use certus_os::files::FileError;
 use certus_pki::csr::CsrError;
@@ -23,20 +22,22 @@ use certus_pki::key::{KeyError, Passphrase};
 use certus_pki::{Csr, Features, Issuer, JoinToken, KeyType, NodeId, Role, Signer, SpiffeId, error_code};
 use certus_raft::storage::{Storage, StorageError};
 use certus_runtime::metrics::Metrics;
+use certus_server_core::issuing::init::{InitError, discard, refuse_existing_manager};
+use certus_server_core::keys::cluster_keys::{Receiver, TransferError};
+use certus_server_core::keys::sealing::SealingKey;
+use certus_server_core::keys::signing_key::SigningKey;
+use certus_server_core::keys::tokens::new_issuer_key;
+use certus_server_core::keys::{IssuingKey, KeysError, ManagerDir};
 use certus_tls::{Clock, Identity, IdentityError, Publisher, Snapshot};
 use certus_wire::v1;
 use tonic::{Code, Status};
 use tracing::{info, warn};
 
 use crate::error::cannot_listen;
-use crate::issuing::init::{InitError, discard, refuse_existing_manager};
-use crate::keys::cluster_keys::{Receiver, TransferError};
-use crate::keys::sealing::SealingKey;
-use crate::keys::signing_key::SigningKey;
-use crate::keys::tokens::new_issuer_key;
-use crate::keys::{IssuingKey, KeysError, ManagerDir};
 use crate::managers::announce::dialable;
 use crate::managers::remove::distrusted::DISTRUSTED_FOR;
+
+pub(crate) use certus_node::enrol;
 
 /// The options of a join.
 #[derive(Clone)]
@@ -249,7 +250,7 @@ impl Registering<'_> {
                         return Err(JoinManagerError::Refused(refusal));
                     }
                     let why = Diagnostic::new(error_code::UNREACHABLE, "no manager answered");
-                    let cause = crate::state::manager_clients::with_causes(&status);
+                    let cause = certus_server_core::state::manager_clients::with_causes(&status);
                     let why = why.fact("manager", address).fact("because", cause);
                     last = Some(why.hint("repeat this command when the manager runs: it continues the join"));
                 }

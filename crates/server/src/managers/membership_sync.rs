@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use certus_ca::ManagerRecord;
 use certus_pki::SpiffeId;
 use certus_raft::{Member, MemberId};
+use certus_server_core::state::group::Managers;
+use certus_server_core::state::replicated_state::StateError;
 use tracing::{info, warn};
 
 use crate::managers::remove::removal::Removal;
-use crate::state::group::Managers;
-use crate::state::replicated_state::StateError;
 
 /// How often the record and the membership are compared. That reads a table of at most nine rows.
 const COMPARE_EVERY: Duration = Duration::from_millis(250);

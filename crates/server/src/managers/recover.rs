@@ -21,12 +21,11 @@ use certus_raft::{
     FIRST_MEMBER, MemberId, NoPeers, OpenError, Replayed, Replica, SingleVoterError, group,
     make_single_voter, replay_log,
 };
+use certus_server_core::keys::{KeysError, ManagerDir};
+use certus_server_core::state::migration;
+use certus_server_core::state::replicated_state::{CaMachine, ReplicatedState, StateError};
 use certus_tls::Clock;
 use futures_util::future::join_all;
-
-use crate::keys::{KeysError, ManagerDir};
-use crate::state::migration;
-use crate::state::replicated_state::{CaMachine, ReplicatedState, StateError};
 
 /// The effects of a recovery, read without a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,7 +122,7 @@ pub async fn recover(data_dir: &Path, clock: Clock) -> Result<Recovered, Recover
     blocking(|| make_single_voter::<CaMachine>(&stopped.storage, member, at.secs(), &commands))?;
     let (state, _lock) = stopped.start_alone(clock).await?;
     let epoch = state.read(|view| certus_ca::epoch(view)).map_err(RecoverError::StateError);
-    let checklist = state.checklist(Circumstances::default()).unwrap_or_default();
+    let checklist = crate::effects::checklist(&state, Circumstances::default()).unwrap_or_default();
     // The log has the change, and a start repairs a store that was not closed.
     let _ = state.replica.shutdown().await;
     let epoch = epoch?;

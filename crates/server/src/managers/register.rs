@@ -6,16 +6,16 @@ use std::sync::Arc;
 use certus_ca::{Command, Refusal, RegisterManager, Reply};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Issuer, PublicKey, SpiffeId, error_code};
+use certus_server_core::issuing::issuer_keeper::{IssuerPlan, RootSigner, validity_under};
+use certus_server_core::keys::ManagerDir;
+use certus_server_core::keys::cluster_keys::{ClusterKeys, TransferError};
+use certus_server_core::keys::signing_root::signing_root;
+use certus_server_core::state::group::Managers;
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::v1;
 use tracing::info;
 
-use crate::issuing::issuer_keeper::{IssuerPlan, RootSigner, validity_under};
-use crate::keys::ManagerDir;
-use crate::keys::cluster_keys::{ClusterKeys, TransferError};
-use crate::keys::signing_root::signing_root;
 use crate::root::data_key::RootDataKey;
-use crate::state::group::Managers;
-use crate::state::replicated_state::StateError;
 
 /// The request of a new manager.
 pub(crate) struct RegistrationRequest {
@@ -60,7 +60,7 @@ impl Registration {
             }
         }
         self.root_data_key.fetch_if_missing().await?;
-        crate::state::company::require_room_for_issuer(state)?;
+        certus_server_core::state::company::require_room_for_issuer(state)?;
         let mut features = state.read(|view| certus_ca::features(view))?;
         if let Some(unknown) = features.iter().position(|feature| !request.understands.contains(feature)) {
             let node = request.node;

@@ -19,10 +19,10 @@ use base64ct::{Base64, Encoding};
 use certus_ca::ListingCa;
 use certus_pki::ocsp::OCSP_REQUEST_BYTES_MAX;
 use certus_pki::{Sha256, UnixTime, pem};
+use certus_server_public::crl::catalogue::Catalogue;
+use certus_server_public::crl::{AllLists, RevocationLists};
 
 use crate::context::ManagerContext;
-use crate::crl::catalogue::Catalogue;
-use crate::crl::{AllLists, RevocationLists};
 
 /// The path of the roots. It stays the same when they are replaced.
 pub(crate) const ROOTS_PATH: &str = "/roots.pem";
@@ -90,24 +90,6 @@ async fn all_crls(State(context): Context, headers: HeaderMap) -> Response {
             (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
         }
         None => unavailable(),
-    }
-}
-
-impl RevocationLists {
-    /// Returns the long-lived CRLs of all CAs. They are encoded once after each change.
-    fn all_lists(&self) -> Option<AllLists> {
-        let changes = *self.changes.borrow();
-        let mut cached = self.all.lock();
-        if cached.as_ref().is_none_or(|all| all.changes < changes) {
-            let catalogue = self.last_catalogue().ok()?;
-            let lists = self.served(&catalogue, false);
-            let has_roots =
-                self.awaited(&catalogue).all(|ca| !ca.is_root || self.store.list(&ca.key_hash).is_some());
-            let pem: String = lists.iter().map(|list| list.long.to_pem()).collect();
-            let tag = Sha256::of(pem.as_bytes()).to_string();
-            *cached = Some(AllLists { changes, tag, pem: has_roots.then(|| pem.into()) });
-        }
-        cached.clone()
     }
 }
 

@@ -8,17 +8,17 @@ use certus_acme::document::Urls;
 use certus_pki::defaults::PUBLIC_PORT;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{San, error_code, host_port};
+use certus_server_core::issuing::port_certificate::{PortCertificate, names_of};
+use certus_server_core::keys::{KeysError, ManagerDir};
+use certus_server_public::acme::{self, AcmeServer};
+use certus_server_public::public_port_options::{PublicListen, PublicPortOptions};
 use tokio::net::TcpListener;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use super::{PublicPort, serve};
-use crate::acme::{self, AcmeServer};
 use crate::context::ManagerContext;
 use crate::error::StartError;
-use crate::issuing::port_certificate::{PortCertificate, names_of};
-use crate::keys::{KeysError, ManagerDir};
-use crate::public_port_options::{PublicListen, PublicPortOptions};
 
 /// How often a failed bind is retried. An attempt is one system call.
 const TRY_EVERY: Duration = Duration::from_secs(5);
@@ -161,7 +161,7 @@ fn why_closed(address: SocketAddr, error: &std::io::Error) -> Diagnostic {
 
 /// Returns the options for this start. Those that are not given are taken from the last start.
 fn merge_with_stored(dir: &ManagerDir, given: PublicPortOptions) -> Result<PublicPortOptions, KeysError> {
-    let former = dir.public_port()?;
+    let former = PublicPortOptions::stored(dir)?;
     let options = PublicPortOptions {
         listen: given.listen.or(former.listen),
         names: if given.names.is_empty() { former.names.clone() } else { given.names },
@@ -169,7 +169,7 @@ fn merge_with_stored(dir: &ManagerDir, given: PublicPortOptions) -> Result<Publi
         ..given
     };
     if options != former {
-        dir.write_public_port(&options)?;
+        options.store(dir)?;
     }
     Ok(options)
 }

@@ -10,19 +10,18 @@ use std::time::{Duration, Instant};
 use certus_ca::ManagerRecord;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{UnixTime, error_code};
+use certus_server_core::issuing::error::MaintenanceError;
+use certus_server_core::keys::ManagerDir;
+use certus_server_core::keys::cluster_keys::{Receiver, TransferError};
+use certus_server_core::keys::sealing::{Purpose, SealingKey};
+use certus_server_core::keys::signing_root::{SigningRoot, active_root};
+use certus_server_core::state::group::Managers;
+use certus_server_core::state::poll::ManagerPoll;
 use certus_wire::v1;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
-
-use crate::issuing::error::MaintenanceError;
-use crate::keys::ManagerDir;
-use crate::keys::cluster_keys::{Receiver, TransferError};
-use crate::keys::sealing::{Purpose, SealingKey};
-use crate::keys::signing_root::{SigningRoot, active_root};
-use crate::state::group::Managers;
-use crate::state::poll::ManagerPoll;
 
 /// How soon a manager deletes its copy after the log took the root offline.
 const CHECK_EVERY: Duration = Duration::from_secs(1);

@@ -4,9 +4,8 @@ use std::collections::HashMap;
 
 use certus_ca::store::{StoreError, View};
 use certus_pki::Epoch;
+use certus_server_core::state::view::{Connected, programs_lack_root};
 use certus_wire::v1;
-
-use crate::state::view::{Connected, programs_lack_root};
 
 /// The maximum number of outdated nodes that the status names.
 const NAMED_MAX: usize = 20;

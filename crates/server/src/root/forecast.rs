@@ -8,9 +8,8 @@ use certus_ca::{ClusterState, IssuerPurpose, IssuerState, NodeFilter, RootRecord
 use certus_pki::defaults::ROOT_ENDS_SOON;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Role, Sha256, UnixTime, error_code};
+use certus_server_core::keys::signing_root::signing_root;
 use tracing::{error, info, warn};
-
-use crate::keys::signing_root::signing_root;
 
 /// The root is needed soon if less than this share of an issuer's lifetime is left, in thousandths. If
 /// issuers live a year, that leaves half a year to find the operator who has the file.
@@ -76,7 +75,7 @@ impl Forecast {
     pub(crate) fn root_warning(&self, logged: Option<UnixTime>, now: UnixTime) -> Option<Diagnostic> {
         let is_soon = self.root_not_after <= now.plus(ROOT_ENDS_SOON);
         let is_logged = logged.is_some_and(|at| now.secs_since(at) < REPEAT_AFTER);
-        let of_company = || crate::state::company::alert_of_state(self.company.as_ref()?, now);
+        let of_company = || certus_server_core::state::company::alert_of_state(self.company.as_ref()?, now);
         let of_root = is_soon.then(|| {
             let end = self.root_not_after;
             let message = format!("the root of the cluster expires {}", end.relative_to(now));

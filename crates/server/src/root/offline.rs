@@ -16,23 +16,23 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::key::Passphrase;
 use certus_pki::{Certificate, NodeId, Sha256, UnixTime, error_code};
 use certus_raft::storage::blocking;
+use certus_server_core::issuing::error::MaintenanceError;
+use certus_server_core::issuing::issuers::Issuers;
+use certus_server_core::issuing::services::ServiceIssuance;
+use certus_server_core::keys::ManagerDir;
+use certus_server_core::keys::sealing::SealingKey;
+use certus_server_core::keys::signing_key::SigningKey;
+use certus_server_core::keys::signing_root::{SigningRoot, former_root, signing_root};
+use certus_server_core::keys::tokens::keys_on_record;
+use certus_server_core::metrics::ManagerMetrics;
+use certus_server_core::state::group::Managers;
+use certus_server_core::state::replicated_state::StateError;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tracing::warn;
 
-use crate::issuing::error::MaintenanceError;
-use crate::issuing::issuers::Issuers;
-use crate::issuing::services::ServiceIssuance;
-use crate::keys::ManagerDir;
-use crate::keys::sealing::SealingKey;
-use crate::keys::signing_key::SigningKey;
-use crate::keys::signing_root::{SigningRoot, former_root, signing_root};
-use crate::keys::tokens::keys_on_record;
-use crate::metrics::ManagerMetrics;
 use crate::root::data_key::RootDataKey;
 use crate::root::forecast::{Alert, Forecast, last_issuer_expiries, log_alert};
-use crate::state::group::Managers;
-use crate::state::replicated_state::StateError;
 
 /// The longest pause between forecasts. With short-lived issuers, the pause is a fraction of their lifetime.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
@@ -50,7 +50,7 @@ pub(crate) struct OfflineRoot {
     pub(crate) data_key: Arc<RootDataKey>,
     pub(crate) issuers: Arc<Issuers>,
     pub(crate) services: Arc<ServiceIssuance>,
-    pub(crate) lists: Arc<crate::crl::RevocationLists>,
+    pub(crate) lists: Arc<certus_server_public::crl::RevocationLists>,
     pub(crate) metrics: ManagerMetrics,
     /// Notified when the root's key can be used here again.
     pub(crate) back: Arc<Notify>,
@@ -138,7 +138,10 @@ impl OfflineRoot {
         let forecast = forecast.map_err(MaintenanceError::State)?.ok_or(MaintenanceError::NoIdentity)?;
         self.metrics.root(forecast.offline, forecast.issuing_until);
         self.metrics.signed_until(
-            forecast.company.as_ref().map(|company| crate::state::company::leads_until(company, now)),
+            forecast
+                .company
+                .as_ref()
+                .map(|company| certus_server_core::state::company::leads_until(company, now)),
         );
         Ok(forecast)
     }
@@ -178,7 +181,7 @@ impl OfflineRoot {
 
     /// Checks what an operator must know before the key is copied.
     async fn require_ready(&self, excepted: &[NodeId]) -> Result<(), Diagnostic> {
-        crate::state::company::require_root_can_leave(&self.managers.state)?;
+        certus_server_core::state::company::require_root_can_leave(&self.managers.state)?;
         self.require_all_present(excepted).await
     }
 

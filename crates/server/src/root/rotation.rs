@@ -16,24 +16,24 @@ use certus_ca::{Command, LifeCycleCommand, Refusal, Reply, RotateRoot};
 use certus_pki::defaults::ROOT_OVERLAP_MAX;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{CaPlan, Certificate, ClusterName, Epoch, Issuer, Lifetime, Sha256, SpiffeId, error_code};
+use certus_server_core::issuing::error::MaintenanceError;
+use certus_server_core::issuing::list_gate::ListGate;
+use certus_server_core::issuing::trust_updates::TrustUpdates;
+use certus_server_core::keys::sealing::SealingKey;
+use certus_server_core::keys::signing_key::SigningKey;
+use certus_server_core::keys::signing_root::{SigningRoot, signing_root};
+use certus_server_core::keys::{KeysError, ManagerDir, fresh_serial};
+use certus_server_core::state::company;
+use certus_server_core::state::group::Managers;
+use certus_server_core::state::presence::Presence;
+use certus_server_core::state::replicated_state::StateError;
+use certus_server_core::state::view::ClusterView;
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
-use crate::issuing::error::MaintenanceError;
-use crate::issuing::list_gate::ListGate;
-use crate::issuing::trust_updates::TrustUpdates;
-use crate::keys::sealing::SealingKey;
-use crate::keys::signing_key::SigningKey;
-use crate::keys::signing_root::{SigningRoot, signing_root};
-use crate::keys::{KeysError, ManagerDir, fresh_serial};
 use crate::root::data_key::RootDataKey;
-use crate::state::company;
-use crate::state::group::Managers;
-use crate::state::presence::Presence;
-use crate::state::replicated_state::StateError;
-use crate::state::view::ClusterView;
 
 /// The longest wait to catch up with the log. An election takes about two seconds, and the command waits for
 /// ten.

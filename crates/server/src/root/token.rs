@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use certus_pki::{Diagnostic, Explain, SpiffeId, error_code};
 use certus_raft::storage::blocking;
+use certus_server_core::keys::signing_key::AskOthers;
+use certus_server_core::keys::{KeysError, ManagerDir};
+use certus_server_core::state::group::Managers;
 use certus_wire::v1;
 use certus_wire::v1::root_key_request::Action;
 use tracing::info;
-
-use crate::keys::signing_key::AskOthers;
-use crate::keys::{KeysError, ManagerDir};
-use crate::state::group::Managers;
 
 /// A little longer than a token may take for a signature.
 const REPLY_WITHIN: Duration = Duration::from_secs(6);
@@ -62,7 +61,7 @@ pub(crate) async fn answer(
     let Some(key) = dir.attached_root(&root)? else { return Ok(reply) };
     // The caller may have been removed, or the root taken offline, while this manager was cut off.
     if !managers.state.catch_up().await {
-        return Err(crate::state::replicated_state::StateError::Behind.explain());
+        return Err(certus_server_core::state::replicated_state::StateError::Behind.explain());
     }
     if managers.others().iter().all(|manager| manager.node != *caller) {
         return Err(Diagnostic::new(

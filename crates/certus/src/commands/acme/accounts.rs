@@ -1,15 +1,14 @@
 //! `certus acme accounts`, `confirm` and `deactivate`: the accounts of the cluster's ACME server.
 
+use certus_cli::args::AcmeConfirm;
+use certus_cli::context::Context;
+use certus_cli::events::confirmation;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, table};
 use certus_client::view::selection::Accounts;
 use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::args::AcmeConfirm;
-use crate::context::Context;
-use crate::events::confirmation;
-use crate::output::format;
-use crate::output::terminal::{Exit, count, table};
 
 #[derive(Serialize)]
 struct Report {

@@ -2,20 +2,19 @@
 
 use std::path::PathBuf;
 
+use certus_cli::args::{AddRule, RuleRole};
+use certus_cli::context::{Context, login_url};
+use certus_cli::files::read_text_file;
+use certus_cli::output::terminal::Exit;
 use certus_client::operator::ManagerClient;
 use certus_client::view::format;
-use certus_pki::ServiceName;
 use certus_pki::jwt::ServiceAccount;
-use certus_pki::{Diagnostic, Grant, Lifetime, error_code};
+use certus_pki::{Diagnostic, Grant, Lifetime, ServiceName, error_code};
 use certus_server::api::reach_of;
 use certus_server::{AdmissionRule, Reach};
 use certus_wire::{REVIEW_CLAIM, v1};
 
 use super::list::{RuleData, describe, is_shared};
-use crate::args::{AddRule, RuleRole};
-use crate::context::{Context, login_url};
-use crate::files::read_text_file;
-use crate::output::terminal::Exit;
 
 /// The issuer of rules for pods, in the protocol.
 pub(super) const KUBERNETES: &str = "kubernetes";

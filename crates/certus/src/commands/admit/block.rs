@@ -2,19 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use certus_cli::args::{AddBlock, BlockCommand, Party};
+use certus_cli::context::Context;
+use certus_cli::events::effects;
+use certus_cli::events::enforcement::{EnforcementData, enforced, exit_of, wait_for_withdrawal};
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, table};
 use certus_client::operator::ManagerClient;
 use certus_client::view::blocks::{target_text, why_text};
 use certus_pki::{Diagnostic, Reason, Serial, error_code};
 use certus_server::EffectReport;
 use certus_wire::v1::{self, block_target, event_request, preview_request};
 use serde::Serialize;
-
-use crate::args::{AddBlock, BlockCommand, Party};
-use crate::context::Context;
-use crate::events::effects;
-use crate::events::enforcement::{EnforcementData, enforced, exit_of, wait_for_withdrawal};
-use crate::output::format;
-use crate::output::terminal::{Exit, count, table};
 
 #[derive(Serialize)]
 struct Blocks {

@@ -1,5 +1,8 @@
 //! `certus admit list`, and a rule as text and as data.
 
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count};
 use certus_client::view::alarms::named;
 use certus_client::view::format::claim;
 use certus_pki::{Diagnostic, Lifetime};
@@ -8,9 +11,6 @@ use certus_wire::{REVIEW_CLAIM, v1};
 use serde::Serialize;
 
 use super::add::KUBERNETES;
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Rules {

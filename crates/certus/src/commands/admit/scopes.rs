@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use certus_cli::context::Context;
 use certus_client::operator::ManagerClient;
 use certus_server::Login;
 use certus_wire::v1;
-
-use crate::context::Context;
 
 /// Notes whom the changes since `before` log out or refuse, while a block requires a user name.
 pub(super) async fn note_changes(context: &Context, managers: &ManagerClient, before: &[v1::AdmissionRule]) {

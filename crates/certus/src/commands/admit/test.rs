@@ -2,18 +2,17 @@
 
 use std::path::Path;
 
+use certus_cli::args::RuleRole;
+use certus_cli::context::Context;
+use certus_cli::files::read_text_file;
+use certus_cli::output::format::DiagnosticData;
+use certus_cli::output::terminal::Exit;
 use certus_pki::escape::{line, shorten};
 use certus_pki::jwt::TokenClaims;
 use certus_pki::{Diagnostic, Explain, NodeId, error_code};
 use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::args::RuleRole;
-use crate::context::Context;
-use crate::files::read_text_file;
-use crate::output::format::DiagnosticData;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {

@@ -4,18 +4,19 @@ mod state;
 
 use std::time::Duration;
 
+use certus_cli::args::Approve;
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count};
 use certus_client::operator::restored::{ReportedRevocation, Reporters, RestorePlan, operator_of, serial_of};
 use certus_client::view::restore;
 use certus_pki::{Diagnostic, Grant, IssuerRef, error_code};
 use certus_wire::{KEPT_AT_ONCE, v1};
 use serde::Serialize;
 
-pub(crate) use self::state::RestoreData;
 use super::compare_key;
-use crate::args::Approve;
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::{Exit, count};
+
+pub(crate) use self::state::RestoreData;
 
 #[derive(Serialize)]
 struct Report {
@@ -123,9 +124,9 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
         format!("{verdict}\n{lines}").trim_end().to_owned()
     });
     if !is_empty && !approve.dry_run {
-        let left = crate::events::steps::fetch(&managers).await.steps;
+        let left = certus_cli::events::steps::fetch(&managers).await.steps;
         if !left.is_empty() {
-            context.terminal.info(crate::events::steps::lines(&left, 9).trim_start());
+            context.terminal.info(certus_cli::events::steps::lines(&left, 9).trim_start());
         }
     }
     if more || plan.revocations.len() >= KEPT_AT_ONCE {

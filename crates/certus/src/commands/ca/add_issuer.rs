@@ -1,17 +1,17 @@
 //! `certus ca add-issuer`: creates the next intermediate CA below the root.
 
 use certus_cadir::{Access, CaDir, CaDirError, NewAuthority};
+use certus_cli::args::AddIssuer;
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir::{self, serials};
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_client::files::in_shell;
 use certus_pki::{Certificate, Diagnostic, Explain, NameConstraints, Subject, Subtree, error_code};
 use serde::Serialize;
 
-use crate::args::AddIssuer;
 use crate::commands::ca::created::{CreatedCertificate, created_authority, created_text, note_order};
 use crate::commands::ca::crl::{step_for_new_ca, update_lists};
-use crate::context::Context;
-use crate::files::ca_dir::{self, serials};
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {

@@ -1,16 +1,15 @@
 //! `certus ca bundle`: prints the roots that peers must trust, as PEM.
 
 use certus_cadir::Access;
+use certus_cli::args::CaBundle;
+use certus_cli::context::Context;
+use certus_cli::files::output_file::{self, Ending};
+use certus_cli::files::{self, ca_dir};
+use certus_cli::input::{display_path, is_stdio};
+use certus_cli::output::format::CertificateData;
+use certus_cli::output::terminal::{Exit, count};
 use certus_pki::{Certificate, Diagnostic};
 use serde::Serialize;
-
-use crate::args::CaBundle;
-use crate::context::Context;
-use crate::files::output_file::Ending;
-use crate::files::{self, ca_dir, output_file};
-use crate::input::{display_path, is_stdio};
-use crate::output::format::CertificateData;
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Report {

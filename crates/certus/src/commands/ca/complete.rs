@@ -1,16 +1,16 @@
 //! `certus ca complete`: installs the certificate that another CA signed for `certus ca request`.
 
 use certus_cadir::{CaDir, LEDGER, Layout};
+use certus_cli::args::CompleteIssuer;
+use certus_cli::context::Context;
+use certus_cli::files;
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_client::files::in_shell;
 use certus_pki::{Certificate, Diagnostic, Explain, error_code};
 use serde::Serialize;
 
-use crate::args::CompleteIssuer;
 use crate::commands::ca::created::{CreatedCertificate, created_authority, created_text};
-use crate::context::Context;
-use crate::files;
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {

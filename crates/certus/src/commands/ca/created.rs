@@ -3,14 +3,13 @@
 use std::path::Path;
 
 use certus_cadir::{CaDir, MadeAuthority, MadeLeaf, Role};
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir::relative_to_given;
+use certus_cli::files::output_file::Ending;
+use certus_cli::output::format;
 use certus_hsm::KeyUri;
 use certus_pki::{Certificate, San, Subject};
 use serde::Serialize;
-
-use crate::context::Context;
-use crate::files::ca_dir::relative_to_given;
-use crate::files::output_file::Ending;
-use crate::output::format;
 
 /// The note about a root whose key is in hardware.
 pub(crate) const NO_COPY: &str = "the root's key is only in its PKCS#11 token, and is lost with it: back the token up with the vendor's tool. A YubiHSM 2 backs up only keys whose URI had extractable=true";
@@ -120,7 +119,7 @@ pub(crate) fn created_text(made: &[CreatedCertificate]) -> String {
     if made.len() > SHOWN_MAX {
         lines.push(format!(
             "      and {} more",
-            crate::output::terminal::thousands((made.len() - SHOWN_MAX) as u64)
+            certus_cli::output::terminal::thousands((made.len() - SHOWN_MAX) as u64)
         ));
     }
     lines.join("\n")

@@ -3,18 +3,17 @@
 use std::path::{Path, PathBuf};
 
 use certus_cadir::{ALL_LISTS, Access, CaDir, IssuedCrl, LEDGER, ListLifetimes, Lists, Pair, Secrets};
+use certus_cli::args::{CaCrl, CaSelection};
+use certus_cli::context::Context;
+use certus_cli::files::output_file::{self, Ending};
+use certus_cli::files::{self, PUBLIC, ca_dir};
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count};
 use certus_client::files::in_shell;
 use certus_hsm::KeyUri;
 use certus_pki::reader::Contents;
 use certus_pki::{Diagnostic, Lifetime, UnixTime, error_code, pem};
 use serde::Serialize;
-
-use crate::args::{CaCrl, CaSelection};
-use crate::context::Context;
-use crate::files::output_file::{self, Ending};
-use crate::files::{self, PUBLIC, ca_dir};
-use crate::output::format;
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Report {
@@ -75,7 +74,7 @@ pub(crate) async fn run(context: &Context, crl: CaCrl) -> Result<Exit, Diagnosti
             |list: &IssuedCrl| if is_der { list.crl.der.clone() } else { list.crl.to_pem().into_bytes() };
         let all: Vec<u8> = made.iter().chain(&kept).flat_map(bytes).collect();
         files::write(context, out, &all, PUBLIC, true)?;
-        if crate::input::is_stdio(out) {
+        if certus_cli::input::is_stdio(out) {
             return Ok(exit);
         }
     }
@@ -132,15 +131,16 @@ fn check_out(out: &Path, dir: &CaDir, crl: &CaCrl) -> Result<(), Diagnostic> {
     output_file::check(out, Ending::List, &inputs.iter().map(PathBuf::as_path).collect::<Vec<_>>())?;
     let has_only_lists = |old: Contents| old.blocks.iter().all(|block| block.label == pem::X509_CRL);
     // If the old file cannot be parsed, its extension decides, so that a damaged CRL can be replaced.
-    let is_list =
-        || crate::input::contents(out, None).map_or(Ending::of(out) == Some(Ending::List), has_only_lists);
-    if !crate::input::is_stdio(out)
+    let is_list = || {
+        certus_cli::input::contents(out, None).map_or(Ending::of(out) == Some(Ending::List), has_only_lists)
+    };
+    if !certus_cli::input::is_stdio(out)
         && out.metadata().is_ok_and(|old| old.is_file() && old.len() > 0)
         && !is_list()
     {
         return Err(output_file::not_replaced(out, "it contains something other than CRLs"));
     }
-    let old = out.is_file().then(|| crate::input::contents(out, None).ok()?.lists().ok()).flatten();
+    let old = out.is_file().then(|| certus_cli::input::contents(out, None).ok()?.lists().ok()).flatten();
     dir.check_replaces(out, &old.unwrap_or_default())?;
     if cas.len() > 1 && Ending::of(out) == Some(Ending::Der) {
         let why = Diagnostic::new(
@@ -294,7 +294,7 @@ fn cron_line(crl: &CaCrl, needs_key: bool, needs_passphrase: bool) -> Option<Str
     let files =
         [("--ca-key", &key), ("--passphrase-file", &crl.ca_args.passphrase_file), ("--output", &crl.out)];
     for (option, file) in files {
-        if let Some(file) = file.as_deref().filter(|file| !crate::input::is_stdio(file)) {
+        if let Some(file) = file.as_deref().filter(|file| !certus_cli::input::is_stdio(file)) {
             line.push_str(&format!(" {option} {}", absolute(file)));
         }
     }

@@ -4,11 +4,10 @@
 use std::path::Path;
 
 use certus_cadir::{CertStatus, Inventory, Issued};
+use certus_cli::output::terminal::count;
 use certus_client::files::in_shell;
 use certus_pki::UnixTime;
 use serde::Serialize;
-
-use crate::output::terminal::count;
 
 /// The most names that are shown; `cert list --json` has all.
 const SHOWN_MAX: usize = 20;

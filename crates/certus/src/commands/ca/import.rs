@@ -6,14 +6,14 @@ mod vault;
 use std::time::{Duration, Instant};
 
 use certus_cadir::{CaDirError, History, Source};
+use certus_cli::args::{CaImport, CaSelection};
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir::{self, serials};
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, Terminal, thousands};
 use certus_pki::{Diagnostic, error_code};
 
 use self::report::Report;
-use crate::args::{CaImport, CaSelection};
-use crate::context::Context;
-use crate::files::ca_dir::{self, serials};
-use crate::output::format;
-use crate::output::terminal::{Exit, Terminal, thousands};
 
 /// The minimum interval between two progress lines, and the delay before the first.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);

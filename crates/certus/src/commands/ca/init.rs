@@ -8,6 +8,13 @@ use std::path::Path;
 use certus_cadir::{
     CaDir, Existing, Layout, LeafKey, MadeAuthority, NewAuthority, NewLeaf, Output, Role, Secrets,
 };
+use certus_cli::args::CaInit;
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir::{self, serials};
+use certus_cli::files::read_text_file;
+use certus_cli::files::secret::passphrase;
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_config::hosts::{self, Host};
 use certus_pki::issue::IssueError;
 use certus_pki::{
@@ -15,16 +22,9 @@ use certus_pki::{
 };
 use serde::Serialize;
 
-use crate::args::CaInit;
 use crate::commands::ca::created::{
     CreatedCertificate, created_authority, created_leaf, created_text, note_limits, note_order,
 };
-use crate::context::Context;
-use crate::files::ca_dir::{self, serials};
-use crate::files::read_text_file;
-use crate::files::secret::passphrase;
-use crate::output::format;
-use crate::output::terminal::Exit;
 use existing_hosts::Outdated;
 use steps::Step;
 
@@ -51,7 +51,7 @@ pub(crate) async fn run(context: &Context, init: CaInit) -> Result<Exit, Diagnos
     let now = format::now();
     note_order(context, init.subject.as_ref());
     let ca_args =
-        crate::args::CaSelection { passphrase_file: init.passphrase_file.clone(), ..Default::default() };
+        certus_cli::args::CaSelection { passphrase_file: init.passphrase_file.clone(), ..Default::default() };
     let (mut made, mut failed) = (Vec::new(), Vec::new());
     let mut dir;
     let secrets;
@@ -251,12 +251,12 @@ fn has_leaves(init: &CaInit) -> bool {
 fn add_only(
     context: &Context,
     init: &CaInit,
-    ca_args: &crate::args::CaSelection,
+    ca_args: &certus_cli::args::CaSelection,
     hosts: &[Host],
     now: UnixTime,
     failed: &mut Vec<String>,
 ) -> Result<(CaDir, Vec<CreatedCertificate>), Diagnostic> {
-    let ca_args = crate::args::CaSelection { ca: Some(init.output_dir.clone()), ..ca_args.clone() };
+    let ca_args = certus_cli::args::CaSelection { ca: Some(init.output_dir.clone()), ..ca_args.clone() };
     let (mut dir, signing) = ca_dir::open_to_sign(context, &ca_args, None, now)?;
     let mut wanted = leaves(init, hosts, signing.key_type())?;
     // The client certificate was created with the first hosts.

@@ -6,6 +6,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use certus_cadir::{Access, CaDir, Layout, NewAuthority, Secrets};
+use certus_cli::args::{CaSelection, InitContainer};
+use certus_cli::context::Context;
+use certus_cli::daemon::Signals;
+use certus_cli::files::ca_dir::{self, serials};
+use certus_cli::files::{self, SECRET};
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_kubernetes::service_files::{
     CERTIFICATE, JWKS, JWT, JwtRequest, KEY, ROOTS, ServiceFiles, ServiceSpec,
 };
@@ -15,16 +22,9 @@ use certus_pki::jwt::JwtPolicy;
 use certus_pki::{Diagnostic, KeyType, NameConstraints, PrivateKey, Subject, UnixTime, error_code};
 use serde::Serialize;
 
-use crate::args::{CaSelection, InitContainer};
 use crate::commands::ca::created::{
     CreatedCertificate, created_authority, created_leaf, created_text, note_limits,
 };
-use crate::context::Context;
-use crate::daemon::Signals;
-use crate::files::ca_dir::{self, serials};
-use crate::files::{self, SECRET};
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 /// The JWT signing key, in the CA directory.
 const JWT_KEY: &str = "jwt.key";
@@ -51,7 +51,7 @@ struct Outcome {
 }
 
 pub(crate) async fn run(context: &Context, init: InitContainer) -> Result<Exit, Diagnostic> {
-    if init.keep && init.ca_args.passphrase_file.as_deref().is_some_and(crate::input::is_stdio) {
+    if init.keep && init.ca_args.passphrase_file.as_deref().is_some_and(certus_cli::input::is_stdio) {
         let message = "--keep reads the passphrase again for each renewal: standard input has it only once";
         return Err(Diagnostic::new(error_code::USAGE, message).hint("--passphrase-file FILE"));
     }

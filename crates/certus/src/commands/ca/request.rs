@@ -1,16 +1,16 @@
 //! `certus ca request`: creates a key for an issuer, and the request that another CA signs.
 
 use certus_cadir::{Access, CaDir, CaDirError, Layout, Secrets};
+use certus_cli::args::RequestIssuer;
+use certus_cli::context::Context;
+use certus_cli::files::secret;
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_client::files::in_shell;
 use certus_pki::{Diagnostic, Subject};
 use serde::Serialize;
 
-use crate::args::RequestIssuer;
 use crate::commands::ca::created::note_order;
-use crate::context::Context;
-use crate::files::secret;
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {

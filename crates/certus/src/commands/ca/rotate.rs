@@ -3,18 +3,18 @@
 use std::path::Path;
 
 use certus_cadir::{Access, CaDir, NextRoot};
+use certus_cli::args::CaRotate;
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir::{self, serials};
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count};
 use certus_client::files::in_shell;
 use certus_pki::{Certificate, Diagnostic, UnixTime};
 use serde::Serialize;
 
-use crate::args::CaRotate;
 use crate::commands::ca::created::{CreatedCertificate, created_authority, created_text};
 use crate::commands::ca::crl::{ListUpdate, step_for_new_ca, update_lists};
 use crate::commands::ca::dependents::names;
-use crate::context::Context;
-use crate::files::ca_dir::{self, serials};
-use crate::output::format;
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Report {
@@ -179,7 +179,7 @@ fn steps(step: &str, dir: &CaDir, named: &Path, rotate: &CaRotate, all_new: bool
 /// Returns the options that select the same CA.
 fn options(rotate: &CaRotate) -> String {
     let ca = in_shell(&ca_dir::ca_path(&rotate.ca_args, None));
-    match rotate.ca_args.passphrase_file.as_deref().filter(|file| !crate::input::is_stdio(file)) {
+    match rotate.ca_args.passphrase_file.as_deref().filter(|file| !certus_cli::input::is_stdio(file)) {
         Some(file) => format!("--ca {ca} --passphrase-file {}", in_shell(file)),
         None => format!("--ca {ca}"),
     }

@@ -1,16 +1,16 @@
 //! `certus ca sign-intermediate`: signs the CA of another tool.
 
 use certus_cadir::{Access, CaDir, Existing, NewIntermediate, Role};
+use certus_cli::args::SignIntermediate;
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir::{self, serials};
+use certus_cli::files::output_file;
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_pki::{Diagnostic, NameConstraints, Subject, error_code};
 use serde::Serialize;
 
-use crate::args::SignIntermediate;
 use crate::commands::ca::created::{CreatedCertificate, created_leaf, created_text, note_limits, note_order};
-use crate::context::Context;
-use crate::files::ca_dir::{self, serials};
-use crate::files::output_file;
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {
@@ -22,11 +22,12 @@ struct Report {
 pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exit, Diagnostic> {
     let now = format::now();
     note_order(context, sign.subject.as_ref());
-    let crate::files::request::ParsedRequest { request, der, .. } = crate::files::request::read(&sign.csr)?;
+    let certus_cli::files::request::ParsedRequest { request, der, .. } =
+        certus_cli::files::request::read(&sign.csr)?;
     let subject = match (&sign.subject, &sign.cn) {
         (Some(subject), _) => subject.clone(),
         (None, Some(name)) => Subject::common_name(name)?,
-        (None, None) => crate::files::request::subject(context, &request.claims.subject)?,
+        (None, None) => certus_cli::files::request::subject(context, &request.claims.subject)?,
     };
     let place = ca_dir::ca_path(&sign.ca_args, None);
     let is_directory =
@@ -57,7 +58,7 @@ pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exi
     }
     let kept = former.or_else(|| certus_pki::Request::constraints_in(&der));
     let constraints = kept.filter(|_| given.is_empty()).unwrap_or(given);
-    let to_stdout = crate::input::is_stdio(&sign.out);
+    let to_stdout = certus_cli::input::is_stdio(&sign.out);
     // The issuers below a cluster's root already name it by this identifier.
     let key_id = certus_pki::Request::key_id_in(&der)
         .filter(|id| sign.path_length > 0 && *id == request.public_key.sha1_key_id());

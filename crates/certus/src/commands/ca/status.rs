@@ -3,17 +3,17 @@
 use std::path::Path;
 
 use certus_cadir::{Access, CaDir, CertStatus, Inventory, Pair};
+use certus_cli::args::CaSelection;
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, table, thousands};
 use certus_client::files::in_shell;
 use certus_pki::key::KeyInfo;
 use certus_pki::{Certificate, Diagnostic, UnixTime, reader};
 use serde::Serialize;
 
-use crate::args::CaSelection;
 use crate::commands::ca::dependents::{self, Dependent};
-use crate::context::Context;
-use crate::files::ca_dir;
-use crate::output::format;
-use crate::output::terminal::{Exit, count, table, thousands};
 
 /// Certificates that expire within this time are counted.
 const SOON_DAYS: u32 = 30;

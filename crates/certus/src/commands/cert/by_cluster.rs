@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
+use certus_cli::args::{CaSelection, CertificateUse};
+use certus_cli::context::Context;
+use certus_cli::files;
+use certus_cli::output::format;
 use certus_pki::renewal::warning_by_hand_at;
 use certus_pki::{AltName, Certificate, Diagnostic, Lifetime, Names, Reason, Subject, error_code, pem};
 use certus_wire::v1;
 
-use crate::args::{CaSelection, CertificateUse};
 use crate::commands::ca::created::{CreatedCertificate, created_elsewhere, created_text, note_wildcard};
-use crate::context::Context;
-use crate::files;
-use crate::output::format;
 
 /// An operator's request for a certificate of the cluster.
 pub(super) struct Order {

@@ -8,6 +8,12 @@ mod directory;
 use std::path::Path;
 
 use certus_cadir::{Access, CaDir, CaDirError, CertStatus, Inventory, LatestCrl};
+use certus_checks::probe::{self, ServerInfo, Target};
+use certus_cli::args::CertCheck;
+use certus_cli::context::Context;
+use certus_cli::files::{ca_dir, secret};
+use certus_cli::output::format::{self, DiagnosticData, diagnostic_line};
+use certus_cli::output::terminal::{Exit, count, table, thousands};
 use certus_pki::cert::CertificateError;
 use certus_pki::crl::Crl;
 use certus_pki::inspect::Details;
@@ -19,13 +25,7 @@ use certus_pki::{Diagnostic, Explain, Lifetime, UnixTime, error_code};
 use futures_util::future::join_all;
 use serde::Serialize;
 
-use crate::args::CertCheck;
 use crate::commands::ca::dependents::{self, Dependent};
-use crate::context::Context;
-use crate::files::{ca_dir, secret};
-use crate::output::format::{self, DiagnosticData, diagnostic_line};
-use crate::output::terminal::{Exit, count, table, thousands};
-use crate::probe::{self, ServerInfo, Target};
 
 /// Certificates that are shown, those that expire first; `--json` has all.
 const SHOWN_MAX: usize = 100;
@@ -279,8 +279,8 @@ impl ExpiryCheck {
     }
 
     fn file(&mut self, path: &Path) {
-        let place = crate::input::display_path(path);
-        match crate::input::contents(path, self.passphrase.as_ref()) {
+        let place = certus_cli::input::display_path(path);
+        match certus_cli::input::contents(path, self.passphrase.as_ref()) {
             Ok(contents) => self.contents(&place, contents),
             Err(diagnostic) => match probe::with_https_port(&place).filter(|_| !path.exists()) {
                 Some(address) => self.fail(&place, diagnostic.hint(format!("for a server, use {address}"))),

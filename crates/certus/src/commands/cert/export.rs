@@ -2,6 +2,11 @@
 
 use std::path::Path;
 
+use certus_cli::args::{Export, ExportForm, ExportPart, KeyForm};
+use certus_cli::context::Context;
+use certus_cli::files::output_file::{self, Ending};
+use certus_cli::files::{self, PUBLIC, SECRET, secret};
+use certus_cli::output::terminal::{Exit, count};
 use certus_pki::export::{Strength, identity_to_pkcs12, to_pkcs7, trust_to_pkcs12};
 use certus_pki::inspect::{AnyPrivateKey, Details, KeyEncoding};
 use certus_pki::key::{KeyError, Passphrase};
@@ -9,12 +14,6 @@ use certus_pki::reader::Contents;
 use certus_pki::{Diagnostic, Explain, PrivateKey, error_code, pem};
 use serde::Serialize;
 use zeroize::Zeroizing;
-
-use crate::args::{Export, ExportForm, ExportPart, KeyForm};
-use crate::context::Context;
-use crate::files::output_file::{self, Ending};
-use crate::files::{self, PUBLIC, SECRET, secret};
-use crate::output::terminal::{Exit, count};
 
 mod form;
 
@@ -89,7 +88,7 @@ pub(crate) async fn run(context: &Context, mut export: Export) -> Result<Exit, D
     // A trust store has a passphrase too, so its owner may want it private.
     let mode = if has_key || form == ExportForm::Pkcs12 { SECRET } else { PUBLIC };
     files::write(context, &export.out, &content, mode, export.force)?;
-    if crate::input::is_stdio(&export.out) {
+    if certus_cli::input::is_stdio(&export.out) {
         return Ok(Exit::Done);
     }
     let certificates = material.chain.len() as u64;
@@ -128,7 +127,7 @@ fn check_output(
     ];
     output_file::refuse_input(&export.out, &inputs.into_iter().flatten().collect::<Vec<_>>())?;
     let key_passphrase_file =
-        export.key_passphrase_file.as_deref().filter(|file| !crate::input::is_stdio(file));
+        export.key_passphrase_file.as_deref().filter(|file| !certus_cli::input::is_stdio(file));
     let passphrases: Vec<Passphrase> = passphrase
         .into_iter()
         .chain(key_passphrase_file.and_then(|file| secret::passphrase_to_open(file).ok()))
@@ -138,9 +137,9 @@ fn check_output(
 
 /// Returns false for a file that has only a key.
 fn has_certificates(path: &Path) -> bool {
-    let is_file = !crate::input::is_stdio(path) && path.is_file();
+    let is_file = !certus_cli::input::is_stdio(path) && path.is_file();
     is_file
-        && !crate::input::contents(path, None)
+        && !certus_cli::input::contents(path, None)
             .is_ok_and(|all| all.labelled(pem::CERTIFICATE).next().is_none())
 }
 
@@ -161,7 +160,7 @@ fn read(
 ) -> Result<Material, Diagnostic> {
     let input_passphrase = key_passphrase.or(passphrase);
     let open = |path: &Path| {
-        crate::input::contents(path, input_passphrase).map_err(|diagnostic| match diagnostic.code {
+        certus_cli::input::contents(path, input_passphrase).map_err(|diagnostic| match diagnostic.code {
             error_code::PASSPHRASE_NEEDED => diagnostic.hint("add --key-passphrase-file FILE"),
             error_code::WRONG_PASSPHRASE if key_passphrase.is_none() => {
                 diagnostic.hint("add --key-passphrase-file FILE")
@@ -179,7 +178,7 @@ fn read(
     let select = |contents: &mut Contents, path: &Path| {
         contents
             .select(export.name.as_deref())
-            .map_err(|error| error.fact("file", crate::input::display_path(path)))
+            .map_err(|error| error.fact("file", certus_cli::input::display_path(path)))
     };
     let mut contents = open(&export.cert)?;
     if takes_key && export.key.is_none() || export.name.is_some() && !export.trust {
@@ -188,7 +187,7 @@ fn read(
     let wants_certificates = export.only != Some(ExportPart::Key);
     let mut chain = if wants_certificates { certificates(&contents, &export.cert)? } else { Vec::new() };
     if let Some(ca) = export.ca.as_ref().filter(|_| wants_certificates) {
-        for root in certificates(&crate::input::contents(ca, None)?, ca)? {
+        for root in certificates(&certus_cli::input::contents(ca, None)?, ca)? {
             // The chain may contain this root already.
             if !chain.iter().any(|certificate| certificate.der == root.der) {
                 chain.push(root);
@@ -202,7 +201,7 @@ fn read(
         let guessed = error == KeyError::WrongPassphrase && key_passphrase.is_none();
         let diagnostic = if guessed { KeyError::PassphraseNeeded.explain() } else { error.explain() };
         let needed = diagnostic.code == error_code::PASSPHRASE_NEEDED;
-        let diagnostic = diagnostic.fact("file", crate::input::display_path(path));
+        let diagnostic = diagnostic.fact("file", certus_cli::input::display_path(path));
         if needed { diagnostic.hint("add --key-passphrase-file FILE") } else { diagnostic }
     };
     let key = match &export.key {
@@ -224,7 +223,7 @@ fn read(
 
 fn certificates(contents: &Contents, path: &Path) -> Result<Vec<Details>, Diagnostic> {
     let diagnostic = |error: certus_pki::cert::CertificateError| {
-        error.explain().fact("file", crate::input::display_path(path))
+        error.explain().fact("file", certus_cli::input::display_path(path))
     };
     let read = contents.labelled(pem::CERTIFICATE).map(|block| Details::read(&block.der));
     let certificates = read.collect::<Result<Vec<_>, _>>().map_err(diagnostic)?;
@@ -310,7 +309,7 @@ fn pem_text(
     if text.is_empty() {
         return Err(KeyError::NotOne { came: 0 }
             .explain()
-            .fact("file", crate::input::display_path(&export.cert)));
+            .fact("file", certus_cli::input::display_path(&export.cert)));
     }
     Ok(Zeroizing::new(text.as_bytes().to_vec()))
 }

@@ -5,17 +5,16 @@ mod objects;
 use std::path::Path;
 
 use certus_cadir::Access;
+use certus_checks::probe::{Target, has_certificate_extension, with_https_port};
+use certus_cli::args::Info;
+use certus_cli::context::Context;
+use certus_cli::files::{self, ca_dir};
+use certus_cli::output::format::{self, CertificateData, IssuedData, State};
+use certus_cli::output::terminal::Exit;
 use certus_pki::inspect::Details;
 use certus_pki::{Certificate, Diagnostic, NodeId, Role, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::args::Info;
-use crate::context::Context;
-use crate::files::{self, ca_dir};
-use crate::output::format::{self, CertificateData, IssuedData, State};
-use crate::output::terminal::Exit;
-use crate::probe::{Target, has_certificate_extension, with_https_port};
 
 #[derive(Serialize)]
 struct Report {

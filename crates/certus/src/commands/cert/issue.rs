@@ -4,21 +4,21 @@ mod former;
 mod pkcs12;
 
 use certus_cadir::{Existing, Layout, LeafKey, NewLeaf, Output, Role};
+use certus_cli::args::{CertificateUse, Issue};
+use certus_cli::context::Context;
+use certus_cli::files;
+use certus_cli::files::ca_dir::{self, serials};
+use certus_cli::files::output_file::{self, Ending};
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_client::home;
 use certus_pki::{Csr, Diagnostic, KeyType, Names, PrivateKey, Subject, Usage, error_code};
 use serde::Serialize;
 
 use self::former::Former;
 use self::pkcs12::Pkcs12;
-use crate::args::{CertificateUse, Issue};
 use crate::commands::ca::created::{CreatedCertificate, created_leaf, created_text, note_limits, note_order};
 use crate::commands::cert::by_cluster::{self, Order};
-use crate::context::Context;
-use crate::files;
-use crate::files::ca_dir::{self, serials};
-use crate::files::output_file::{self, Ending};
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {

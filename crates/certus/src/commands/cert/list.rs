@@ -6,17 +6,17 @@ mod order;
 mod services;
 mod unknown;
 
+use certus_cli::args::{List, SortOrder};
+use certus_cli::context::Context;
+use certus_cli::output::cursor::{Cursor, Kind};
+use certus_cli::output::format::{self, IssuedData, State};
+use certus_cli::output::terminal::{Exit, Listing, count, thousands};
 use certus_client::operator::{ManagerClient, PAGE};
 use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
 
 use self::order::{Collected, request, selection};
-use crate::args::{List, SortOrder};
-use crate::context::Context;
-use crate::output::cursor::{Cursor, Kind};
-use crate::output::format::{self, IssuedData, State};
-use crate::output::terminal::{Exit, Listing, count, thousands};
 
 /// The last part of the document.
 #[derive(Serialize)]

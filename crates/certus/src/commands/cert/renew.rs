@@ -6,24 +6,23 @@ use certus_cadir::{
     ALL_LISTS, Access, CaDir, CertStatus, Inventory, Issued, PlannedRenewal, RenewalPlan, RenewalSigners,
     Renewed, RenewedBy, Secrets, Selection, Signing, SkipReason,
 };
+use certus_cli::args::Renew;
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir::{self, serials};
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, table};
 use certus_client::files::in_shell;
 use certus_pki::{Diagnostic, Explain, UnixTime, error_code};
 use serde::Serialize;
 
-use crate::args::Renew;
 use crate::commands::ca::created::{CreatedCertificate, created_leaf, created_text, note_limits};
 use crate::commands::ca::crl::{ListUpdate, command, has_current_lists, update_lists};
 use crate::commands::ca::dependents::names;
-use crate::context::Context;
-use crate::files::ca_dir::{self, serials};
-use crate::output::format;
-use crate::output::terminal::{Exit, count, table};
+use ca_expiry::CaExpiry;
+use notes::{note_extensions, note_other_issuer, note_same_keys};
 
 mod ca_expiry;
 mod notes;
-
-use ca_expiry::CaExpiry;
-use notes::{note_extensions, note_other_issuer, note_same_keys};
 
 #[derive(Serialize)]
 struct Report {

@@ -3,22 +3,23 @@
 mod ca_directory;
 mod same_name;
 
+use std::path::Path;
+
+use certus_cli::args::{Revoke, Selection};
+use certus_cli::context::Context;
+use certus_cli::events::effects;
+use certus_cli::events::enforcement::{EnforcementData, enforced, exit_of, serials, wait_for_withdrawal};
+use certus_cli::files;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count};
 use certus_pki::{Certificate, Diagnostic, error_code};
 use certus_server::EffectReport;
 use certus_wire::v1;
 use certus_wire::v1::event_request::Kind as Event;
 use certus_wire::v1::preview_request::Kind;
 use serde::Serialize;
-use std::path::Path;
 
 use self::same_name::StillValid;
-use crate::args::{Revoke, Selection};
-use crate::context::Context;
-use crate::events::effects;
-use crate::events::enforcement::{EnforcementData, enforced, exit_of, serials, wait_for_withdrawal};
-use crate::files;
-use crate::output::format;
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Report<'a> {

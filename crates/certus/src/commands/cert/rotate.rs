@@ -4,18 +4,17 @@ mod all;
 
 use std::path::Path;
 
+use certus_cli::args::Rotate;
+use certus_cli::context::Context;
+use certus_cli::events::effects;
+use certus_cli::local::manager::Refusal;
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_client::files::admin_socket;
 use certus_node::admin;
 use certus_pki::{Certificate, Diagnostic, Explain, error_code};
 use certus_server::EffectReport;
 use serde::{Deserialize, Serialize};
-
-use crate::args::Rotate;
-use crate::context::Context;
-use crate::events::effects;
-use crate::local::manager::Refusal;
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct NotifiedReport {

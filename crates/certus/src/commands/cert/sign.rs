@@ -1,23 +1,23 @@
 //! `certus cert sign`: signs a certificate signing request, with the names that the options allow.
 
 use certus_cadir::{Existing, LeafKey, NameSelection, NewLeaf, Output};
+use certus_cli::args::{CertificateUse, Sign};
+use certus_cli::context::Context;
+use certus_cli::files;
+use certus_cli::files::ca_dir::{self, serials};
+use certus_cli::files::output_file::{self, Ending};
+use certus_cli::files::request::{ParsedRequest, read};
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_pki::csr_policy::NamePolicy;
 use certus_pki::{AltName, Certificate, Diagnostic, Names, PrivateKey, Signer, Subject, error_code};
 use serde::Serialize;
 
-use crate::args::{CertificateUse, Sign};
 use crate::commands::ca::created::{
     CreatedCertificate, DER_LACKS_ISSUER, created_leaf, created_text, note_limits, note_order,
 };
 use crate::commands::cert::by_cluster::{self, Order};
 use crate::commands::cert::issue::{note_nameless, role, usage};
-use crate::context::Context;
-use crate::files::ca_dir::{self, serials};
-use crate::files::output_file::Ending;
-use crate::files::request::{ParsedRequest, read};
-use crate::files::{self, output_file};
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {
@@ -62,7 +62,7 @@ pub(crate) async fn run(context: &Context, sign: Sign) -> Result<Exit, Diagnosti
     }
     let (mut dir, signing) = ca_dir::open_to_sign(context, &sign.ca_args, None, now)?;
     output_file::check_signed(&sign.out, &dir, &sign.ca_args)?;
-    let to_stdout = crate::input::is_stdio(&sign.out);
+    let to_stdout = certus_cli::input::is_stdio(&sign.out);
     let leaf = NewLeaf {
         role: role(sign.role),
         subject,
@@ -166,7 +166,7 @@ async fn sign_by_cluster(context: &Context, sign: &Sign, order: Order) -> Result
     by_cluster::refuse_ca(&sign.ca_args)?;
     output_file::check(&sign.out, Ending::Certificate, &[&sign.csr])?;
     let signed = by_cluster::sign(context, order, &[&sign.out], sign.force).await?;
-    if crate::input::is_stdio(&sign.out) {
+    if certus_cli::input::is_stdio(&sign.out) {
         let report = Report { made: vec![signed.created(None, None)], pem: Some(signed.chain.clone()) };
         signed.revoke_unsaved(context, context.terminal.hand_over(&report, signed.chain.trim_end())).await?;
         return Ok(Exit::Done);
@@ -234,7 +234,7 @@ fn note_extensions(context: &Context, parsed: &ParsedRequest, role: CertificateU
 /// Notes that a server would find the key of an earlier certificate beside the new one.
 fn note_other_key(context: &Context, out: &std::path::Path, leaf: &Certificate) {
     let file = certus_cadir::key_beside(out);
-    if crate::input::is_stdio(out) || !file.is_file() {
+    if certus_cli::input::is_stdio(out) || !file.is_file() {
         return;
     }
     let text = files::read_text(&file).map(zeroize::Zeroizing::new);

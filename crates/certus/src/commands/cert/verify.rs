@@ -4,6 +4,11 @@ mod trust;
 
 use std::path::{Path, PathBuf};
 
+use certus_checks::probe::Target;
+use certus_cli::args::{Side, Verify};
+use certus_cli::context::Context;
+use certus_cli::output::format::{self, CertificateData};
+use certus_cli::output::terminal::Exit;
 use certus_pki::chain::{
     ChainQuery, ChainRejection, VerifiedChain, accept_chain, check_order, verify_public_chain,
 };
@@ -12,11 +17,6 @@ use certus_pki::{AltName, Diagnostic, Explain, Purpose, UnixTime, pem};
 use serde::Serialize;
 
 use self::trust::Trust;
-use crate::args::{Side, Verify};
-use crate::context::Context;
-use crate::output::format::{self, CertificateData};
-use crate::output::terminal::Exit;
-use crate::probe::Target;
 
 #[derive(Serialize)]
 struct Report {
@@ -110,11 +110,11 @@ async fn subject(verify: &Verify) -> Result<Subject, Diagnostic> {
     let Some(target) = Target::of(object, &verify.server)? else {
         let asked = verify.server.server_name.as_deref().map(str::parse::<AltName>).transpose();
         let names = names.into_iter().chain(asked?).collect();
-        let shown = crate::input::display_path(&verify.leaf);
+        let shown = certus_cli::input::display_path(&verify.leaf);
         let chain = certificates(&verify.leaf)?;
         return Ok(Subject { shown, chain, purpose: side, names, ca_bundle: None, is_server: false });
     };
-    let served = crate::probe::fetch(&target).await?;
+    let served = certus_checks::probe::fetch(&target).await?;
     let dialed = || target.server_name.parse::<AltName>().map(|name| vec![name]).map_err(Diagnostic::from);
     Ok(Subject {
         chain: served.chain.into_iter().map(|certificate| certificate.der).collect(),
@@ -128,11 +128,11 @@ async fn subject(verify: &Verify) -> Result<Subject, Diagnostic> {
 
 /// Returns the certificates in a file as DER, at least one. They may be invalid.
 fn certificates(path: &Path) -> Result<Vec<Vec<u8>>, Diagnostic> {
-    let contents = crate::input::contents(path, None)?;
+    let contents = certus_cli::input::contents(path, None)?;
     let ders: Vec<Vec<u8>> = contents.labelled(pem::CERTIFICATE).map(|block| block.der.to_vec()).collect();
     if ders.is_empty() {
         let error = certus_pki::cert::CertificateError::None;
-        return Err(error.explain().fact("file", crate::input::display_path(path)));
+        return Err(error.explain().fact("file", certus_cli::input::display_path(path)));
     }
     Ok(ders)
 }

@@ -6,6 +6,11 @@ mod records;
 use std::sync::Arc;
 
 use certus_cadir::{Access, CaDir, CaDirError, Handover, KeyStaysOut, Signing};
+use certus_cli::args::{CaSelection, Init};
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir::{self, serials, with_secrets};
+use certus_cli::output::format;
+use certus_cli::output::terminal::count;
 use certus_client::files::in_shell;
 use certus_pki::{Certificate, Diagnostic, UnixTime, error_code};
 use certus_server::{CaInFiles, CrossSign};
@@ -13,11 +18,6 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use self::lists::ListData;
-use crate::args::{CaSelection, Init};
-use crate::context::Context;
-use crate::files::ca_dir::{self, serials, with_secrets};
-use crate::output::format;
-use crate::output::terminal::count;
 
 /// The part of the report about the adopted CA.
 #[derive(Serialize)]

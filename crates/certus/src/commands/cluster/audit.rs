@@ -3,17 +3,16 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use certus_cli::args::ClusterAudit;
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, Listing, output_failed, thousands};
 use certus_client::audit_chain::Chain;
 use certus_client::operator::{ManagerClient, PAGE};
 use certus_client::view::records::{about, concerns, refusal_code};
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::args::ClusterAudit;
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::{Exit, Listing, output_failed, thousands};
 
 /// The last part of the document.
 #[derive(Serialize)]

@@ -5,16 +5,15 @@ use std::fs::File;
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
+use certus_cli::args::{AutolockCommand, UnlockKeyArgs};
+use certus_cli::context::Context;
+use certus_cli::files::secret;
+use certus_cli::local::manager::LocalManager;
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_pki::key::Passphrase;
 use certus_pki::{Diagnostic, error_code};
 use serde::{Deserialize, Serialize};
-
-use crate::args::{AutolockCommand, UnlockKeyArgs};
-use crate::context::Context;
-use crate::files::secret;
-use crate::local::manager::LocalManager;
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 /// The note about a new unlock key.
 const KEEP: &str =

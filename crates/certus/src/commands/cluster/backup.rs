@@ -3,16 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use certus_cli::args::Backup;
+use certus_cli::context::Context;
+use certus_cli::files::{output_file, secret};
+use certus_cli::local;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, Terminal, count, thousands};
 use certus_pki::{Diagnostic, Explain, Passphrase, Sha256, error_code};
 use certus_server::backup::{self, AbsentKey, BackupError, BackupOptions, KeyOf, Progress};
 use serde::Serialize;
-
-use crate::args::Backup;
-use crate::context::Context;
-use crate::files::{output_file, secret};
-use crate::local;
-use crate::output::format;
-use crate::output::terminal::{Exit, Terminal, count, thousands};
 
 #[derive(Serialize)]
 struct Report {

@@ -2,13 +2,12 @@
 
 use std::path::Path;
 
+use certus_cli::args::{Bundle, BundleForm};
+use certus_cli::context::Context;
+use certus_cli::files;
+use certus_cli::output::terminal::{Exit, count};
 use certus_pki::{Certificate, Diagnostic, Root, error_code, pem};
 use serde::Serialize;
-
-use crate::args::{Bundle, BundleForm};
-use crate::context::Context;
-use crate::files;
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Report {
@@ -33,7 +32,7 @@ pub(crate) async fn run(context: &Context, args: &Bundle) -> Result<Exit, Diagno
         expires_at: root.not_after().to_string(),
         pem: pem::encode(pem::CERTIFICATE, root.der()),
     });
-    let file = args.output.as_deref().filter(|file| !crate::input::is_stdio(file));
+    let file = args.output.as_deref().filter(|file| !certus_cli::input::is_stdio(file));
     let report = Report {
         cluster: bundle.domain(),
         epoch: bundle.epoch().to_string(),
@@ -64,7 +63,9 @@ pub(crate) async fn run(context: &Context, args: &Bundle) -> Result<Exit, Diagno
 /// Returns whether `file` contains nothing but roots of `cluster`, as an earlier run of this command wrote it.
 fn has_only_roots_of(file: &Path, cluster: &str) -> bool {
     // Reading a pipe would wait for its writer.
-    let Some(Ok(contents)) = file.is_file().then(|| crate::input::contents(file, None)) else { return false };
+    let Some(Ok(contents)) = file.is_file().then(|| certus_cli::input::contents(file, None)) else {
+        return false;
+    };
     let Ok(certificates) = contents.certificates() else { return false };
     let uri = format!("spiffe://{cluster}");
     let is_root = |ca: &Certificate| ca.issuer_der == ca.subject_der && ca.uris.contains(&uri);

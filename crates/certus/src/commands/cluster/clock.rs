@@ -1,19 +1,18 @@
 //! `certus cluster clock`: shows the managers' clocks, or declares them right.
 
+use certus_cli::args::Clock;
+use certus_cli::context::Context;
+use certus_cli::events::enforcement::details;
+use certus_cli::events::steps::{self, StepData};
+use certus_cli::local::manager::LocalManager;
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_client::view::alarms::{self, Kind};
 use certus_pki::Diagnostic;
 use certus_runtime::clock::system_clock;
 use certus_server::AcceptedClocks;
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::args::Clock;
-use crate::context::Context;
-use crate::events::enforcement::details;
-use crate::events::steps::{self, StepData};
-use crate::local::manager::LocalManager;
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Clocks {

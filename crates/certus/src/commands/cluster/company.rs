@@ -2,22 +2,21 @@
 
 use std::time::Duration;
 
+use certus_cli::args::{CompleteRoot, RemoveSignature, RequestRoot};
+use certus_cli::context::{Context, with_yes};
+use certus_cli::events::effects;
+use certus_cli::events::enforcement::{EnforcementData, enforced, wait};
+use certus_cli::events::steps::{self, StepData};
+use certus_cli::files::{self, PUBLIC, secret};
+use certus_cli::input::is_stdio;
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_client::operator::ManagerClient;
 use certus_pki::{Certificate, Csr, Diagnostic, Lifetime, NameConstraints, Signer, error_code, pem};
 use certus_server::EffectReport;
 use certus_wire::v1;
 use certus_wire::v1::company_root_request::Step;
 use serde::Serialize;
-
-use crate::args::{CompleteRoot, RemoveSignature, RequestRoot};
-use crate::context::{Context, with_yes};
-use crate::events::effects;
-use crate::events::enforcement::{EnforcementData, enforced, wait};
-use crate::events::steps::{self, StepData};
-use crate::files::{self, PUBLIC, secret};
-use crate::input::is_stdio;
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 const FOR_GNUTLS: &str = "GnuTLS applications that trust only the cluster's root refuse the longer chain, \
     until they also trust the external root";

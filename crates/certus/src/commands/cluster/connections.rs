@@ -1,15 +1,14 @@
 //! `certus cluster connections`: who talks to whom, from the reports of the nodes.
 
+use certus_cli::args::{ClusterConnections, FlowUnit};
+use certus_cli::context::Context;
+use certus_cli::output::flows::FlowData;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, Listing, count};
 use certus_client::view::flows::{self, Row, coverage};
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::args::{ClusterConnections, FlowUnit};
-use crate::context::Context;
-use crate::output::flows::FlowData;
-use crate::output::format;
-use crate::output::terminal::{Exit, Listing, count};
 
 const HEADINGS: &[&str] =
     &["CALLER", "SERVER", "NAME", "STATE", "LIVE", "ACCEPTED", "FAILED", "REPORTED BY", "LAST FAILURE"];

@@ -3,16 +3,15 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use certus_cli::args::ClusterCrl;
+use certus_cli::context::Context;
+use certus_cli::files;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count};
 use certus_client::view::effects::revoke_intermediates;
 use certus_pki::{Crl, Diagnostic, Explain, Sha256, error_code};
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::args::ClusterCrl;
-use crate::context::Context;
-use crate::files;
-use crate::output::format;
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Report {
@@ -43,7 +42,7 @@ pub(crate) async fn run(context: &Context, args: &ClusterCrl) -> Result<Exit, Di
     let answer = context.managers().await?.revocation_lists().await?;
     refuse_without_root(&answer)?;
     let lists: Vec<ListData> = answer.lists.iter().map(data).collect::<Result<_, _>>()?;
-    let file = args.output.as_deref().filter(|file| !crate::input::is_stdio(file));
+    let file = args.output.as_deref().filter(|file| !certus_cli::input::is_stdio(file));
     let managers = |retiring: bool| {
         let cas = answer.incomplete.iter().filter(|ca| !ca.manager.is_empty() && ca.retiring == retiring);
         let names: BTreeSet<String> = cas.map(|ca| format::short_node(&ca.manager)).collect();
@@ -99,7 +98,7 @@ struct Added {
 }
 
 async fn add(context: &Context, file: &Path) -> Result<Exit, Diagnostic> {
-    let lists = crate::input::contents(file, None)?
+    let lists = certus_cli::input::contents(file, None)?
         .lists()
         .map_err(|error| error.explain().fact("file", file.display()))?;
     let reply = context.managers().await?.add_revocation_lists(&lists).await?;

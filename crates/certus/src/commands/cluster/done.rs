@@ -1,12 +1,11 @@
 //! `certus cluster done`: ticks off a step that only a person can judge.
 
+use certus_cli::args::Done;
+use certus_cli::context::Context;
+use certus_cli::events::steps::{self, StepData};
+use certus_cli::output::terminal::Exit;
 use certus_pki::Diagnostic;
 use serde::Serialize;
-
-use crate::args::Done;
-use crate::context::Context;
-use crate::events::steps::{self, StepData};
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {

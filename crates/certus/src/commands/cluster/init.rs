@@ -3,6 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use certus_cli::args::Init;
+use certus_cli::context::{Context, login_url};
+use certus_cli::daemon::Signals;
+use certus_cli::files::secret;
+use certus_cli::output::terminal::Exit;
 use certus_client::files::NewCredentials;
 use certus_client::home::{self, Home, KnownCluster};
 use certus_pki::{ClusterName, Diagnostic, Explain, error_code, host_port};
@@ -11,14 +16,9 @@ use certus_runtime::net::listen::bindable;
 use certus_server::{InitOptions, InitResult, ManagerOptions, StartError};
 use serde::Serialize;
 
-use crate::args::Init;
 use crate::commands::cluster::adopt::{AdoptedData, Adoption};
 use crate::commands::cluster::autolock::{given_or_new_key, report_with_key};
 use crate::commands::node::start;
-use crate::context::{Context, login_url};
-use crate::daemon::Signals;
-use crate::files::secret;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {
@@ -65,7 +65,7 @@ pub(crate) async fn run(context: &Context, init: Init) -> Result<Exit, Diagnosti
     options.root_key = init.root_key.clone().unwrap_or_default();
     options.issuer_key = init.issuer_key.clone().unwrap_or_default();
     if options.root_key.uri().or(options.issuer_key.uri()).is_some() {
-        crate::files::secret::forbid_pin_prompt();
+        certus_cli::files::secret::forbid_pin_prompt();
     }
     options.key_type = init.key_type;
     options.url.clone_from(&init.url);

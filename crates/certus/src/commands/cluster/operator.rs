@@ -2,6 +2,12 @@
 
 use std::path::Path;
 
+use certus_cli::args::Operator;
+use certus_cli::context::Context;
+use certus_cli::local;
+use certus_cli::local::manager::{DRILL_MARK, LocalManager};
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_client::api::join;
 use certus_client::files::{NewCredentials, admin_socket, in_shell};
 use certus_client::home::{self, Home, KnownCluster};
@@ -11,13 +17,7 @@ use certus_runtime::clock::system_clock;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::args::Operator;
 use crate::commands::cluster::init::dialable;
-use crate::context::Context;
-use crate::local;
-use crate::local::manager::{DRILL_MARK, LocalManager};
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {

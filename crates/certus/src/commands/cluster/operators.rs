@@ -1,20 +1,20 @@
 //! `certus cluster operators`: who may operate the cluster.
 
+use certus_cli::args::{Operators, OperatorsCommand, Party};
+use certus_cli::context::Context;
+use certus_cli::events::enforcement::exit_of;
+use certus_cli::events::{effects, steps};
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, table};
 use certus_client::operator::{ManagerClient, PAGE};
+use certus_client::view::node_state::NodeState;
 use certus_pki::{Diagnostic, Reason, error_code};
 use certus_server::EffectReport;
 use certus_wire::v1;
 use certus_wire::v1::preview_request::Kind;
 use serde::Serialize;
 
-use crate::args::{Operators, OperatorsCommand, Party};
 use crate::commands::admit::block::note_unknown;
-use crate::context::Context;
-use crate::events::enforcement::exit_of;
-use crate::events::{effects, steps};
-use crate::output::format;
-use crate::output::terminal::{Exit, count, table};
-use certus_client::view::node_state::NodeState;
 
 #[derive(Serialize)]
 struct List {

@@ -3,15 +3,15 @@
 
 pub(super) mod webhook;
 
+use certus_cli::args::{OrDefault, SetPolicy};
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_client::view::alarms;
 use certus_pki::{Diagnostic, Lifetime};
 use certus_wire::v1;
 use serde::Serialize;
 
-use crate::args::{OrDefault, SetPolicy};
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::Exit;
 use webhook::WebhookData;
 
 #[derive(Serialize)]
@@ -133,10 +133,10 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
     if may_make_issuers && status.rotation.as_ref().is_some_and(|rotation| rotation.is_held) {
         context.terminal.note(&format!(
             "new intermediate CAs wait for the new root, which {}",
-            crate::events::lists::HELD
+            certus_cli::events::lists::HELD
         ));
     } else if may_make_issuers {
-        crate::events::lists::wait_for_issuers(context, &managers, &status.issuers).await;
+        certus_cli::events::lists::wait_for_issuers(context, &managers, &status.issuers).await;
     }
     // Last, so that no error follows the secret, which is shown once.
     let mut notified = v1::SetWebhookReply::default();

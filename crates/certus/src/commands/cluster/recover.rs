@@ -1,16 +1,15 @@
 //! `certus cluster recover`: continues the cluster with one remaining manager.
 
+use certus_cli::args::Recover;
+use certus_cli::context::Context;
+use certus_cli::events::effects;
+use certus_cli::events::steps::{self, StepData};
+use certus_cli::output::terminal::Exit;
 use certus_pki::{Diagnostic, error_code};
 use certus_runtime::clock::system_clock;
 use certus_server::EffectReport;
 use certus_server::managers::recover::{self, RecoveryPreview};
 use serde::Serialize;
-
-use crate::args::Recover;
-use crate::context::Context;
-use crate::events::effects;
-use crate::events::steps::{self, StepData};
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {

@@ -5,6 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
+use certus_cli::args::Restore;
+use certus_cli::context::Context;
+use certus_cli::events::effects;
+use certus_cli::files::secret;
+use certus_cli::local::manager::DRILL_MARK;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, table, thousands};
 use certus_client::files::in_shell;
 use certus_pki::{Diagnostic, Grant, NodeId, error_code};
 use certus_runtime::clock::system_clock;
@@ -12,14 +19,7 @@ use certus_server::EffectReport;
 use certus_server::backup::{self, RestoreOptions, Restored, RootReplaced};
 use serde::Serialize;
 
-use crate::args::Restore;
 use crate::commands::cluster::backup::{BackupData, file_or_newest, lacks, passphrase, show_progress, what};
-use crate::context::Context;
-use crate::events::effects;
-use crate::files::secret;
-use crate::local::manager::DRILL_MARK;
-use crate::output::format;
-use crate::output::terminal::{Exit, count, table, thousands};
 
 #[derive(Serialize)]
 struct Checked {
@@ -46,7 +46,7 @@ struct Report {
     effects: Vec<EffectReport>,
     backup: BackupData,
     /// The steps that are left once the manager runs.
-    steps: Vec<crate::events::steps::StepData>,
+    steps: Vec<certus_cli::events::steps::StepData>,
     took_ms: u64,
     /// Set if this user knows that the root was replaced after the backup.
     root_replaced: Option<RootReplaced>,
@@ -133,7 +133,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
         retiring: restored.retiring.iter().map(ToString::to_string).collect(),
         effects: EffectReport::all(&restored.effects),
         backup: BackupData::of(&restored.backup),
-        steps: crate::events::steps::data(&restored.checklist.steps),
+        steps: certus_cli::events::steps::data(&restored.checklist.steps),
         took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
         has_rotation_ended: own.as_ref().is_some_and(|own| restored.has_rotation_ended(&own.bundle)),
         root_replaced: own.and_then(|own| restored.root_replaced(&own.bundle)),
@@ -152,7 +152,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
         let mark = data_dir.join(DRILL_MARK);
         std::fs::write(&mark, "").map_err(|error| {
             let finish = "delete the directory, which has the keys of your cluster, and repeat the command";
-            crate::files::cannot_write(&mark, &error).after("the backup is restored", finish)
+            certus_cli::files::cannot_write(&mark, &error).after("the backup is restored", finish)
         })?;
     }
     let mut steps =
@@ -164,7 +164,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     }
     let labels = std::iter::once("next").chain(std::iter::repeat("then"));
     let first: String = labels.zip(steps).map(|(label, step)| format!("\n{label:<9} {step}")).collect();
-    context.terminal.info(&(first + &crate::events::steps::lines(&restored.checklist.steps, 9)));
+    context.terminal.info(&(first + &certus_cli::events::steps::lines(&restored.checklist.steps, 9)));
     Ok(Exit::Done)
 }
 

@@ -5,6 +5,13 @@
 
 use std::path::Path;
 
+use certus_cli::args::{BringOnline, RootCommand, TakeOffline};
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir::serials;
+use certus_cli::files::{self, SECRET, output_file, secret};
+use certus_cli::local::manager::LocalManager;
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_hsm::{KeyUri, TokenKey};
 use certus_pki::key::Passphrase;
 use certus_pki::{Diagnostic, Explain, PrivateKey, Sha256, Signer, error_code};
@@ -12,14 +19,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::args::{BringOnline, RootCommand, TakeOffline};
 use crate::commands::cluster::{company, root_rotation};
-use crate::context::Context;
-use crate::files::ca_dir::serials;
-use crate::files::{self, SECRET, output_file, secret};
-use crate::local::manager::LocalManager;
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {
@@ -196,8 +196,8 @@ async fn bring_online(context: &Context, bring: BringOnline) -> Result<Exit, Dia
         });
         return Ok(Exit::Done);
     }
-    if crate::input::is_stdio(&bring.file)
-        && bring.passphrase_file.as_deref().is_some_and(crate::input::is_stdio)
+    if certus_cli::input::is_stdio(&bring.file)
+        && bring.passphrase_file.as_deref().is_some_and(certus_cli::input::is_stdio)
     {
         let diagnostic =
             Diagnostic::new(error_code::USAGE, "key and passphrase cannot both come from standard input");
@@ -225,7 +225,7 @@ async fn bring_online(context: &Context, bring: BringOnline) -> Result<Exit, Dia
 
 fn report(context: &Context, file: &Path, answer: RootState, text: impl FnOnce(&Report) -> String) {
     let report = Report {
-        file: crate::input::display_path(file),
+        file: certus_cli::input::display_path(file),
         root_key_hash: answer.root,
         offline: answer.offline,
         issuing_until: answer.issuing_until,
@@ -236,7 +236,7 @@ fn report(context: &Context, file: &Path, answer: RootState, text: impl FnOnce(&
 
 /// Refuses standard output, an existing file, and a file in the manager's data directory.
 fn refuse_output(file: &Path, data_dir: &Path, force: bool) -> Result<(), Diagnostic> {
-    if crate::input::is_stdio(file) {
+    if certus_cli::input::is_stdio(file) {
         let diagnostic =
             Diagnostic::new(error_code::USAGE, "the root's key needs a regular file, which is read back");
         return Err(diagnostic.compared("a file", "-"));

@@ -2,6 +2,16 @@
 
 use std::time::Duration;
 
+use certus_cli::args::{DistrustAdopted, RotateRoot};
+use certus_cli::context::Context;
+use certus_cli::events::enforcement::{EnforcementData, enforced, wait};
+use certus_cli::events::steps::{self, StepData};
+use certus_cli::events::{effects, lists};
+use certus_cli::files::ca_dir::serials;
+use certus_cli::files::secret;
+use certus_cli::local::manager::LocalManager;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count};
 use certus_client::operator::ManagerClient;
 use certus_hsm::{CaKey, KeyPlace};
 use certus_pki::{
@@ -12,17 +22,6 @@ use certus_wire::v1;
 use certus_wire::v1::preview_request::Kind;
 use certus_wire::v1::rotate_root_request::Step;
 use serde::{Deserialize, Serialize};
-
-use crate::args::{DistrustAdopted, RotateRoot};
-use crate::context::Context;
-use crate::events::enforcement::{EnforcementData, enforced, wait};
-use crate::events::steps::{self, StepData};
-use crate::events::{effects, lists};
-use crate::files::ca_dir::serials;
-use crate::files::secret;
-use crate::local::manager::LocalManager;
-use crate::output::format;
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Report {

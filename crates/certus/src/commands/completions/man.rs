@@ -2,15 +2,14 @@
 
 use std::path::Path;
 
+use certus_cli::args::{Man, commands_and_aliases};
+use certus_cli::context::Context;
+use certus_cli::files;
+use certus_cli::output::terminal::{Exit, count};
 use certus_pki::{Diagnostic, error_code};
 use clap::Command;
 use clap_mangen::Man as Page;
 use serde::Serialize;
-
-use crate::args::{Man, commands_and_aliases};
-use crate::context::Context;
-use crate::files;
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Report {

@@ -3,6 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use certus_checks::doctor::State;
+use certus_cli::args::{CheckConfig, Document};
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count};
 use certus_client::files;
 use certus_config::{CheckOptions, Config, Finding, NodeKind, Overrides, admitted, warnings};
 use certus_node::programs::ProgramSpec;
@@ -10,12 +15,6 @@ use certus_node::{E2e, ListenerSpec, Mtls, TlsSpec};
 use certus_os::accounts;
 use certus_pki::{Diagnostic, error_code};
 use serde::Serialize;
-
-use crate::args::{CheckConfig, Document};
-use crate::context::Context;
-use crate::doctor::State;
-use crate::output::format;
-use crate::output::terminal::{Exit, count};
 
 /// The stable JSON output, described in docs/reference/json.md.
 #[derive(Serialize)]

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
+use certus_cli::args::Document;
+use certus_cli::context::Context;
+use certus_cli::output::terminal::Exit;
 use certus_config::{Doc, show};
 use certus_pki::Diagnostic;
 
-use crate::args::Document;
 use crate::commands::config::check::read;
-use crate::context::Context;
-use crate::output::terminal::Exit;
 
 pub(crate) fn run(context: &Context, document: &Document) -> Result<Exit, Diagnostic> {
     let config = read(document)?;

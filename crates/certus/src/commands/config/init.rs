@@ -6,19 +6,20 @@ mod wizard;
 
 use certus_cadir::Secrets;
 use certus_cadir::mesh::{self, AgentRequest, Pems};
+use certus_cli::args::InitAgent;
+use certus_cli::context::Context;
+use certus_cli::files::{self, ca_dir, secret};
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_hsm::CaKey;
 use certus_pki::{AltName, Diagnostic, Explain, NodeId, PrivateKey, UnixTime, error_code};
 use serde::Serialize;
 
-use crate::args::InitAgent;
-use crate::context::Context;
-use crate::files::{self, ca_dir, secret};
-use crate::output::format;
-use crate::output::terminal::Exit;
 use document::Plan;
 use paste::certificates_in;
-pub(crate) use paste::key_in;
 use wizard::{Answer, own_name};
+
+pub(crate) use paste::key_in;
 
 /// The JSON output; its fields are stable.
 #[derive(Serialize)]
@@ -56,7 +57,7 @@ pub(crate) fn run(context: &Context, options: &InitAgent) -> Result<Exit, Diagno
     };
     let text = document::write(&plan, &options.output)?;
     files::write(context, &options.output, text.as_bytes(), files::SECRET, force)?;
-    if !crate::input::is_stdio(&options.output) {
+    if !certus_cli::input::is_stdio(&options.output) {
         let report = report(&plan, options)?;
         context.terminal.report(&report, || report_text(&report));
     }
@@ -70,7 +71,7 @@ fn has_answers(options: &InitAgent) -> bool {
 
 /// Asks whether to replace the file, before all other questions.
 fn confirm_replace(options: &InitAgent) -> Result<bool, Diagnostic> {
-    if crate::input::is_stdio(&options.output) || !options.output.exists() {
+    if certus_cli::input::is_stdio(&options.output) || !options.output.exists() {
         return Ok(false);
     }
     let file = options.output.display().to_string();

@@ -1,7 +1,7 @@
 //! `certus config schema`: prints the JSON Schema of the configuration.
 
-use crate::context::Context;
-use crate::output::terminal::Exit;
+use certus_cli::context::Context;
+use certus_cli::output::terminal::Exit;
 
 pub(crate) fn run(context: &Context) -> Exit {
     context.terminal.data(&certus_config::schema());

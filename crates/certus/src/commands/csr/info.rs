@@ -1,14 +1,13 @@
 //! `certus csr info`: shows a certificate signing request, and checks its signature.
 
+use certus_cli::args::CsrInfo;
+use certus_cli::context::Context;
+use certus_cli::output::format::{UnreadableData, key_text};
+use certus_cli::output::terminal::Exit;
 use certus_pki::csr::CsrError;
 use certus_pki::inspect::{Proof, RequestDetails};
 use certus_pki::{Diagnostic, Explain, pem};
 use serde::Serialize;
-
-use crate::args::CsrInfo;
-use crate::context::Context;
-use crate::output::format::{UnreadableData, key_text};
-use crate::output::terminal::Exit;
 
 /// A request as data.
 #[derive(Serialize)]
@@ -94,9 +93,9 @@ fn proof(request: &RequestDetails) -> String {
 }
 
 pub(crate) async fn run(context: &Context, info: CsrInfo) -> Result<Exit, Diagnostic> {
-    let shown = crate::input::display_path(&info.file);
+    let shown = certus_cli::input::display_path(&info.file);
     let diagnostic = |error: CsrError| error.explain().fact("file", &shown);
-    let contents = crate::input::contents(&info.file, None)?;
+    let contents = certus_cli::input::contents(&info.file, None)?;
     let blocks: Vec<_> = contents.labelled(pem::CERTIFICATE_REQUEST).collect();
     let [block] = blocks[..] else {
         let came = blocks.len();

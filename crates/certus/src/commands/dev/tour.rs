@@ -9,11 +9,11 @@ mod state;
 use std::path::Path;
 use std::time::Instant;
 
+use certus_cli::output::terminal::{Exit, Terminal};
 use certus_pki::Diagnostic;
 use serde::Serialize;
 
 use crate::commands::duration;
-use crate::output::terminal::{Exit, Terminal};
 use state::TourState;
 
 /// The number of steps, for the summary after a failure.

@@ -3,18 +3,17 @@
 
 use std::ops::Range;
 
+use certus_cli::args::ChangePassphrase;
+use certus_cli::context::Context;
+use certus_cli::files::rewrite::rewrite;
+use certus_cli::files::secret;
+use certus_cli::input::display_path;
+use certus_cli::output::terminal::{Exit, count};
 use certus_hsm::KeyUri;
 use certus_pki::key::{KeyError, Passphrase};
 use certus_pki::{Diagnostic, Explain, PrivateKey, Sha256, Signer, error_code, pem};
 use serde::Serialize;
 use zeroize::Zeroizing;
-
-use crate::args::ChangePassphrase;
-use crate::context::Context;
-use crate::files::rewrite::rewrite;
-use crate::files::secret;
-use crate::input::display_path;
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Report {
@@ -28,7 +27,7 @@ struct Report {
 pub(crate) async fn run(context: &Context, change: ChangePassphrase) -> Result<Exit, Diagnostic> {
     let old = change.passphrase_file.as_deref().map(secret::passphrase).transpose()?;
     let new = change.new_passphrase_file.as_deref().map(secret::passphrase).transpose()?;
-    let bytes = Zeroizing::new(crate::input::read(&change.file)?);
+    let bytes = Zeroizing::new(certus_cli::input::read(&change.file)?);
     if KeyUri::is_one(&bytes) {
         return Err(Diagnostic::new(error_code::HARDWARE_KEY, "a key in a PKCS#11 token has no passphrase")
             .fact("file", display_path(&change.file))
@@ -36,7 +35,7 @@ pub(crate) async fn run(context: &Context, change: ChangePassphrase) -> Result<E
     }
     let (content, keys) = reencrypt(&bytes, old.as_ref(), new.as_ref())
         .map_err(|error| error.explain().fact("file", display_path(&change.file)))?;
-    if crate::input::is_stdio(&change.file) {
+    if certus_cli::input::is_stdio(&change.file) {
         return context.terminal.bytes(&content).map(|()| Exit::Done);
     }
     // An unencrypted key must not be readable by others, even if the encrypted one was.

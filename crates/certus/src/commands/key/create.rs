@@ -1,13 +1,12 @@
 //! `certus key create`: creates a private key.
 
+use certus_cli::args::KeyNew;
+use certus_cli::context::Context;
+use certus_cli::files::output_file::{self, Ending};
+use certus_cli::files::{self, SECRET, secret};
+use certus_cli::output::terminal::Exit;
 use certus_pki::{Diagnostic, PrivateKey, Signer, pem};
 use serde::Serialize;
-
-use crate::args::KeyNew;
-use crate::context::Context;
-use crate::files::output_file::{self, Ending};
-use crate::files::{self, SECRET, secret};
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {
@@ -35,7 +34,7 @@ pub(crate) async fn run(context: &Context, new: KeyNew) -> Result<Exit, Diagnost
         SECRET,
         new.force,
     )?;
-    if crate::input::is_stdio(&new.out) {
+    if certus_cli::input::is_stdio(&new.out) {
         return Ok(Exit::Done);
     }
     let report = Report {

@@ -1,17 +1,16 @@
 //! `certus key info`: shows the type and hash of a private key, and the certificate in the file that it
 //! belongs to.
 
+use certus_cli::args::KeyInspect;
+use certus_cli::context::Context;
+use certus_cli::files::secret;
+use certus_cli::output::terminal::Exit;
 use certus_hsm::{CaKey, KeyUri, TokenKey};
 use certus_pki::inspect::{Details, PrivateKeyDetails};
 use certus_pki::key::{KeyError, KeyForm, KeyInfo};
 use certus_pki::{Diagnostic, Explain, pem, reader};
 use serde::Serialize;
 use zeroize::Zeroizing;
-
-use crate::args::KeyInspect;
-use crate::context::Context;
-use crate::files::secret;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 pub(crate) struct KeyData {
@@ -81,9 +80,9 @@ impl KeyData {
 
 pub(crate) async fn run(context: &Context, inspect: KeyInspect) -> Result<Exit, Diagnostic> {
     let passphrase = inspect.passphrase_file.as_deref().map(secret::passphrase_to_open).transpose()?;
-    let shown = crate::input::display_path(&inspect.file);
+    let shown = certus_cli::input::display_path(&inspect.file);
     let diagnostic = |error: KeyError| error.explain().fact("file", &shown);
-    let bytes = Zeroizing::new(crate::input::read(&inspect.file)?);
+    let bytes = Zeroizing::new(certus_cli::input::read(&inspect.file)?);
     // The file is untrusted, so its PKCS#11 module must not be loaded. `from_document` only parses it.
     if let Some(text) = reader::text(&bytes).ok().filter(|text| KeyUri::is_one(text.as_bytes()))
         && let CaKey::Token(key) =

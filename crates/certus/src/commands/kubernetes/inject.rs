@@ -1,11 +1,10 @@
 //! `certus kubernetes inject`: adds the sidecar to workloads, and prints the result.
 
+use certus_cli::args::KubernetesInject;
+use certus_cli::context::Context;
+use certus_cli::output::terminal::Exit;
 use certus_kubernetes::inject::{self, Options};
 use certus_pki::{Diagnostic, error_code};
-
-use crate::args::KubernetesInject;
-use crate::context::Context;
-use crate::output::terminal::Exit;
 
 pub(crate) fn run(context: &Context, args: KubernetesInject) -> Result<Exit, Diagnostic> {
     let managers = context.global.manager.clone();
@@ -18,7 +17,7 @@ pub(crate) fn run(context: &Context, args: KubernetesInject) -> Result<Exit, Dia
             .hint("unset CERTUS_MANAGER, or add --manager RELEASE.NAMESPACE.svc:7443"));
     }
     let options = Options { image: args.image, managers, roots: args.roots, audience: args.audience };
-    let injected = inject::inject(&crate::files::read_text_file(&args.file)?, &options)?;
+    let injected = inject::inject(&certus_cli::files::read_text_file(&args.file)?, &options)?;
     injected.notes.iter().for_each(|note| context.terminal.note(note));
     match context.global.json {
         true => context

@@ -3,6 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use certus_cli::args::KubernetesManager;
+use certus_cli::context::Context;
+use certus_cli::daemon::Signals;
+use certus_cli::files::secret;
+use certus_cli::local::manager::LocalManager;
+use certus_cli::output::terminal::Exit;
 use certus_client::home;
 use certus_kubernetes::ControllerOptions;
 use certus_kubernetes::bootstrap::{BootstrapOptions, NewPod};
@@ -14,13 +20,7 @@ use certus_server::{Manager, ManagerOptions};
 use serde::de::IgnoredAny;
 use tokio_util::sync::CancellationToken;
 
-use crate::args::KubernetesManager;
 use crate::commands::node::start;
-use crate::context::Context;
-use crate::daemon::Signals;
-use crate::files::secret;
-use crate::local::manager::LocalManager;
-use crate::output::terminal::Exit;
 
 pub(crate) async fn run(context: &Context, args: KubernetesManager) -> Result<Exit, Diagnostic> {
     let client = super::client(&args.service_account_dir, "certus cluster init, certus manager join")?;

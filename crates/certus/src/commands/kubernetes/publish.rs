@@ -3,14 +3,13 @@
 
 use std::path::Path;
 
+use certus_cli::args::KubernetesPublish;
+use certus_cli::context::Context;
+use certus_cli::output::terminal::Exit;
 use certus_kubernetes::publish::{self, FileContent};
 use certus_pki::Diagnostic;
 use serde::Serialize;
 use zeroize::Zeroizing;
-
-use crate::args::KubernetesPublish;
-use crate::context::Context;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {
@@ -41,6 +40,6 @@ pub(crate) async fn run(context: &Context, args: KubernetesPublish) -> Result<Ex
 }
 
 fn read(path: &Path) -> Result<FileContent, Diagnostic> {
-    let bytes = Zeroizing::new(crate::input::read(path)?);
-    Ok(FileContent { display_path: crate::input::display_path(path), bytes })
+    let bytes = Zeroizing::new(certus_cli::input::read(path)?);
+    Ok(FileContent { display_path: certus_cli::input::display_path(path), bytes })
 }

@@ -1,13 +1,12 @@
 //! `certus manager allow-reads`: lets an operator read at the manager on this machine while it has no majority.
 
+use certus_cli::args::AllowReads;
+use certus_cli::context::Context;
+use certus_cli::local::manager::LocalManager;
+use certus_cli::output::format::short_node;
+use certus_cli::output::terminal::Exit;
 use certus_pki::Diagnostic;
 use serde::{Deserialize, Serialize};
-
-use crate::args::AllowReads;
-use crate::context::Context;
-use crate::local::manager::LocalManager;
-use crate::output::format::short_node;
-use crate::output::terminal::Exit;
 
 #[derive(Deserialize, Serialize)]
 struct Report {

@@ -2,6 +2,12 @@
 
 use std::sync::Arc;
 
+use certus_cli::args::Join;
+use certus_cli::context::Context;
+use certus_cli::daemon::Signals;
+use certus_cli::files::secret;
+use certus_cli::join_token::{self, TokenSources};
+use certus_cli::output::terminal::Exit;
 use certus_client::files::NodeDir;
 use certus_client::home;
 use certus_pki::key::Passphrase;
@@ -10,14 +16,8 @@ use certus_runtime::clock::system_clock;
 use certus_server::{ClusterKeyStorage, JoinManagerError, JoinOptions, ManagerOptions};
 use serde::Serialize;
 
-use crate::args::Join;
 use crate::commands::cluster::autolock::{given_or_new_key, report_with_key};
 use crate::commands::node::start;
-use crate::context::Context;
-use crate::daemon::Signals;
-use crate::files::secret;
-use crate::join_token::{self, TokenSources};
-use crate::output::terminal::Exit;
 
 /// The JSON output; its fields are stable.
 #[derive(Serialize)]
@@ -52,7 +52,7 @@ pub(crate) async fn run(context: &Context, join: Join) -> Result<Exit, Diagnosti
     options.voter = !join.learner;
     options.key_type = join.key_type;
     options.issuer_key = join.issuer_key.clone().unwrap_or_default();
-    crate::files::secret::forbid_pin_prompt();
+    certus_cli::files::secret::forbid_pin_prompt();
     if let Some(token) = options.issuer_key.uri() {
         // A trial key shows a wrong URI before the join token is used up. A generated one is destroyed at once.
         let key_type = join.key_type.unwrap_or(certus_pki::KeyType::P256);

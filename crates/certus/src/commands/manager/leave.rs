@@ -2,16 +2,15 @@
 
 use std::path::PathBuf;
 
+use certus_cli::context::Context;
+use certus_cli::events::effects;
+use certus_cli::local::manager::{LocalManager, Refusal};
+use certus_cli::output::terminal::Exit;
 use certus_client::files::admin_socket;
 use certus_node::admin;
 use certus_pki::{Diagnostic, Explain, error_code};
 use certus_server::EffectReport;
 use serde::Serialize;
-
-use crate::context::Context;
-use crate::events::effects;
-use crate::local::manager::{LocalManager, Refusal};
-use crate::output::terminal::Exit;
 
 /// The JSON output; its fields are stable.
 #[derive(Serialize)]

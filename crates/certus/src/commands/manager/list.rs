@@ -1,13 +1,12 @@
 //! `certus manager list`: lists the managers of the cluster.
 
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::manager_data::{ManagerData, data, joined, with_versions};
+use certus_cli::output::terminal::{Exit, count, table, thousands};
 use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::context::Context;
-use crate::output::format;
-use crate::output::manager_data::{ManagerData, data, joined, with_versions};
-use crate::output::terminal::{Exit, count, table, thousands};
 
 /// The JSON output; its fields are stable.
 #[derive(Serialize)]

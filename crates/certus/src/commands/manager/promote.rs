@@ -1,11 +1,10 @@
 //! `certus manager promote`: promotes a learner to a voter.
 
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_pki::Diagnostic;
 use serde::Serialize;
-
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 /// The JSON output; its fields are stable.
 #[derive(Serialize)]

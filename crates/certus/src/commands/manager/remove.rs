@@ -1,5 +1,11 @@
 //! `certus manager remove`: removes a manager from the cluster, and explains the consequences.
 
+use certus_cli::args::Remove;
+use certus_cli::context::Context;
+use certus_cli::events::effects;
+use certus_cli::events::steps::{self, StepData};
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, Terminal, count};
 use certus_client::operator::ManagerClient;
 use certus_pki::{Diagnostic, error_code};
 use certus_server::EffectReport;
@@ -7,13 +13,6 @@ use certus_wire::v1;
 use certus_wire::v1::preview_request::Kind;
 use inquire::Confirm;
 use serde::Serialize;
-
-use crate::args::Remove;
-use crate::context::Context;
-use crate::events::effects;
-use crate::events::steps::{self, StepData};
-use crate::output::format;
-use crate::output::terminal::{Exit, Terminal, count};
 
 /// How long to wait for the list of managers, and for the place of the root's key.
 const STATUS_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
@@ -131,7 +130,7 @@ async fn removed_before(context: &Context, managers: &ManagerClient, id: &str) -
 fn confirm(terminal: Terminal, remove: &Remove) -> Result<(), Diagnostic> {
     let not_removed = |message: &str| {
         let diagnostic = Diagnostic::new(error_code::USAGE, message.to_owned()).fact("manager", &remove.id);
-        diagnostic.hint(crate::context::with_yes())
+        diagnostic.hint(certus_cli::context::with_yes())
     };
     if !terminal.can_ask() {
         return Err(not_removed("removing a manager needs a confirmation, and this is not a terminal"));

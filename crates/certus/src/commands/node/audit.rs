@@ -5,13 +5,12 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
+use certus_cli::args::Audit;
+use certus_cli::context::Context;
+use certus_cli::output::terminal::{Exit, count};
 use certus_node::AUDIT_FILES;
 use certus_pki::{Diagnostic, error_code};
 use serde::{Deserialize, Serialize};
-
-use crate::args::Audit;
-use crate::context::Context;
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Report {

@@ -1,16 +1,15 @@
 //! `certus node failures`, `connections`, `strict` and `shadow`: the peers of a node on this machine, from
 //! its admin socket.
 
+use certus_cli::args::{LocalNode, Shadow};
+use certus_cli::context::Context;
+use certus_cli::files;
+use certus_cli::local::node::{AdminRequest, NodeDiagnostic, query};
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, table};
 use certus_node::admin;
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use serde::{Deserialize, Serialize};
-
-use crate::args::{LocalNode, Shadow};
-use crate::context::Context;
-use crate::files;
-use crate::local::node::{AdminRequest, NodeDiagnostic, query};
-use crate::output::format;
-use crate::output::terminal::{Exit, count, table};
 
 #[derive(Serialize, Deserialize)]
 struct Failures {

@@ -4,13 +4,13 @@ mod plan;
 
 use std::sync::Arc;
 
+use certus_cli::args::Deliver;
+use certus_cli::context::Context;
+use certus_cli::output::terminal::{Exit, table};
 use certus_node::programs::{Delivery, Record, State};
 use certus_pki::Diagnostic;
 use serde::Serialize;
 
-use crate::args::Deliver;
-use crate::context::Context;
-use crate::output::terminal::{Exit, table};
 use plan::PlanSource;
 
 /// The stable JSON output, described in docs/reference/json.md.
@@ -31,7 +31,8 @@ struct Entry {
 pub(crate) async fn run(context: &Context, deliver: &Deliver) -> Result<Exit, Diagnostic> {
     let source = Arc::new(PlanSource::new(deliver));
     let plans = source.clone();
-    let delivery = Delivery::new(&deliver.data_dir, &deliver.delivery_dir, crate::probe::for_checks());
+    let delivery =
+        Delivery::new(&deliver.data_dir, &deliver.delivery_dir, certus_checks::probe::for_checks());
     let outcome = delivery.run(move |dir| plans.current_or_last(dir)).await;
     source.check().map_err(|why| match outcome {
         Ok(_) => why.fact("delivered", "the entries of the last valid configuration"),

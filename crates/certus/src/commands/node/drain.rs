@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
+use certus_cli::args::{Drain, LocalNode, OneNode};
+use certus_cli::context::Context;
+use certus_cli::local::node::{AdminRequest, query};
+use certus_cli::output::terminal::{Exit, count};
 use certus_client::operator::ManagerClient;
 use certus_pki::{Diagnostic, error_code};
 use certus_runtime::clock::duration;
 use certus_wire::v1;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
-
-use crate::args::{Drain, LocalNode, OneNode};
-use crate::context::Context;
-use crate::local::node::{AdminRequest, query};
-use crate::output::terminal::{Exit, count};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a worker may take to report that it has got the command.

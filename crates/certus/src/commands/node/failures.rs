@@ -1,13 +1,12 @@
 //! `certus node failures NODE`: the failures in a node's report to the managers.
 
+use certus_cli::context::Context;
+use certus_cli::output::flows::FailureData;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, shown_label};
 use certus_client::view::node::{failures, party_text, traffic_of};
 use certus_pki::{Diagnostic, error_code};
 use serde::Serialize;
-
-use crate::context::Context;
-use crate::output::flows::FailureData;
-use crate::output::format;
-use crate::output::terminal::{Exit, count, shown_label};
 
 #[derive(Serialize)]
 struct Report {

@@ -1,18 +1,18 @@
 //! `certus node info`: shows all that is on record about a node.
 
+use certus_cli::context::Context;
+use certus_cli::output::format::{self, IssuedData, State};
+use certus_cli::output::manager_data::ManagerData;
+use certus_cli::output::terminal::{Exit, count, thousands};
 use certus_client::view::blocks::block_text;
 use certus_client::view::node::{admission_text, endpoint_text, failures, token_of, traffic_of};
+use certus_client::view::node_state::{NodeState, refusal};
 use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
 
 use crate::commands::admit::block::BlockData;
 use crate::commands::node::list::NodeData;
-use crate::context::Context;
-use crate::output::format::{self, IssuedData, State};
-use crate::output::manager_data::ManagerData;
-use crate::output::terminal::{Exit, count, thousands};
-use certus_client::view::node_state::{NodeState, refusal};
 
 /// The origin of a node that a rule has admitted.
 #[derive(Serialize)]
@@ -115,7 +115,7 @@ pub(crate) async fn run(context: &Context, name: &str) -> Result<Exit, Diagnosti
         away_since: detail.departed_at.map(format::rfc3339),
         live: detail.live.iter().map(|cert| IssuedData::of(cert, now)).collect(),
         more: detail.more,
-        manager: detail.manager.as_ref().map(crate::output::manager_data::data),
+        manager: detail.manager.as_ref().map(certus_cli::output::manager_data::data),
         reported: Reported::of(&reported, managers.cluster().as_str()),
     };
     context.terminal.report(&report, || {

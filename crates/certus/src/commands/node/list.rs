@@ -1,17 +1,16 @@
 //! `certus node list`: lists the nodes of the cluster.
 
+use certus_cli::args::ListNodes;
+use certus_cli::context::Context;
+use certus_cli::output::cursor::{Cursor, Kind};
+use certus_cli::output::format::{self, IssuedData};
+use certus_cli::output::terminal::{Exit, Listing, count};
 use certus_client::operator::{ManagerClient, PAGE};
+use certus_client::view::node_state::NodeState;
+use certus_client::view::selection::Nodes;
 use certus_pki::{Diagnostic, Role, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::args::ListNodes;
-use crate::context::Context;
-use crate::output::cursor::{Cursor, Kind};
-use crate::output::format::{self, IssuedData};
-use crate::output::terminal::{Exit, Listing, count};
-use certus_client::view::node_state::NodeState;
-use certus_client::view::selection::Nodes;
 
 /// The last part of the document.
 #[derive(Serialize)]

@@ -2,6 +2,12 @@
 
 mod expired;
 
+use certus_cli::args::RemoveNode;
+use certus_cli::context::Context;
+use certus_cli::events::effects;
+use certus_cli::events::enforcement::{EnforcementData, enforced, exit_of, serials, wait_for_withdrawal};
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, Terminal, count};
 use certus_client::operator::ManagerClient;
 use certus_pki::{Diagnostic, Reason, SpiffeId, error_code};
 use certus_server::EffectReport;
@@ -9,13 +15,6 @@ use certus_wire::v1;
 use certus_wire::v1::preview_request::Kind;
 use inquire::Confirm;
 use serde::Serialize;
-
-use crate::args::RemoveNode;
-use crate::context::Context;
-use crate::events::effects;
-use crate::events::enforcement::{EnforcementData, enforced, exit_of, serials, wait_for_withdrawal};
-use crate::output::format;
-use crate::output::terminal::{Exit, Terminal, count};
 
 #[derive(Serialize)]
 struct Report {
@@ -191,7 +190,7 @@ fn refuse_manager(detail: &v1::NodeDetail) -> Result<(), Diagnostic> {
 fn confirm(terminal: Terminal, id: &str, detail: &v1::NodeDetail) -> Result<(), Diagnostic> {
     let not_removed = |message: &str| {
         let diagnostic = Diagnostic::new(error_code::USAGE, message.to_owned()).fact("node", id);
-        diagnostic.hint(crate::context::with_yes())
+        diagnostic.hint(certus_cli::context::with_yes())
     };
     if !terminal.can_ask() {
         return Err(not_removed("removing a node needs a confirmation, and this is not a terminal"));

@@ -1,15 +1,14 @@
 //! `certus service`: the services in the managers' directory.
 
+use certus_cli::args::ServiceCommand;
+use certus_cli::context::Context;
+use certus_cli::output::format::{self, DiagnosticData};
+use certus_cli::output::terminal::{Exit, count, table};
 use certus_client::view::replicas::{ReplicaState, callers_text, state_text};
 use certus_pki::{Diagnostic, ServiceName};
 use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::args::ServiceCommand;
-use crate::context::Context;
-use crate::output::format::{self, DiagnosticData};
-use crate::output::terminal::{Exit, count, table};
 
 #[derive(Serialize)]
 struct List {

@@ -6,15 +6,14 @@ pub(crate) mod worker;
 
 use std::path::Path;
 
+use certus_cli::args::{DaemonArgs, ProxyArgs};
+use certus_cli::daemon::{SignalEvent, Signals, Store};
+use certus_cli::output::terminal::Exit;
 use certus_config::{Config, FixedKeys, NodeKind, Overrides, Source, warnings};
 use certus_node::{Node, NodeBuilder, PeerId, Reloaded, StartError, Succession};
 use certus_pki::{Diagnostic, Explain, error_code};
 use certus_runtime::metrics::SideTask;
 use certus_sources::Pem;
-
-use crate::args::{DaemonArgs, ProxyArgs};
-use crate::daemon::{SignalEvent, Signals, Store};
-use crate::output::terminal::Exit;
 
 fn source(args: &ProxyArgs, node: NodeKind) -> Source {
     let overrides = Overrides { node: Some(node), mtls: args.enable_mtls, ca_bundle: args.ca_bundle.clone() };
@@ -136,7 +135,7 @@ fn refuse_managers(data_dir: &Path) -> Result<(), Diagnostic> {
 
 /// Logs the warnings about a configuration.
 fn warn(config: &Config) {
-    for warning in warnings(config, crate::output::format::now()) {
+    for warning in warnings(config, certus_cli::output::format::now()) {
         tracing::warn!("{warning}");
     }
     for peer in config.peers.iter().filter(|peer| peer.id == PeerId::ByName) {

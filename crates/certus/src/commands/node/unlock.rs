@@ -2,15 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use certus_cli::args::Unlock;
+use certus_cli::context::Context;
+use certus_cli::files::secret;
+use certus_cli::local::manager::LocalManager;
+use certus_cli::output::terminal::Exit;
 use certus_client::files::is_unused;
 use certus_pki::{Diagnostic, error_code};
 use serde::{Deserialize, Serialize};
-
-use crate::args::Unlock;
-use crate::context::Context;
-use crate::files::secret;
-use crate::local::manager::LocalManager;
-use crate::output::terminal::Exit;
 
 /// Opening a large log and state takes seconds, not longer.
 const SERVES_WITHIN: Duration = Duration::from_secs(60);

@@ -1,5 +1,9 @@
 //! `certus token create`: creates a token; standard output has nothing else.
 
+use certus_cli::args::{Create, TokenRole};
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::Exit;
 use certus_client::view::blocks::target_text;
 use certus_pki::{Diagnostic, Grant, JoinToken, Reason, defaults, error_code};
 use certus_wire::v1;
@@ -7,10 +11,6 @@ use serde::Serialize;
 use zeroize::Zeroizing;
 
 use super::{service, set};
-use crate::args::{Create, TokenRole};
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report<'a> {

@@ -1,15 +1,14 @@
 //! `certus token list`: lists the tokens, without their secrets.
 
+use certus_cli::args::ListTokens;
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, table};
 use certus_client::view::records::{is_until_revoked, token_id, token_state, token_terms};
 use certus_client::view::selection::Tokens;
 use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::args::ListTokens;
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::{Exit, count, table};
 
 /// The table shows this many names of a token; `--json` has all.
 const NAMES_SHOWN: usize = 3;

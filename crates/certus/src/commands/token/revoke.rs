@@ -1,10 +1,9 @@
 //! `certus token revoke`: revokes a token.
 
+use certus_cli::context::Context;
+use certus_cli::output::terminal::Exit;
 use certus_pki::{Diagnostic, TokenId};
 use serde::Serialize;
-
-use crate::context::Context;
-use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report {

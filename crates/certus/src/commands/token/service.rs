@@ -1,5 +1,9 @@
 //! `certus token create --service`: creates a token for ACME clients, and prints how each of them uses it.
 
+use certus_cli::args::Create;
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count};
 use certus_client::operator::ManagerClient;
 use certus_pki::diagnostic::in_shell;
 use certus_pki::{Diagnostic, Sha256, TokenId, UnixTime, defaults, error_code, pem};
@@ -9,10 +13,6 @@ use serde::Serialize;
 
 use super::clients::{ClientSettings, Eab, instructions};
 use super::set::of_new;
-use crate::args::Create;
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::{Exit, count};
 
 /// The path of the directory that requires an EAB.
 const DIRECTORY_PATH: &str = "/acme/directory";

@@ -1,5 +1,11 @@
 //! `certus token set`: changes the terms and the names of a token.
 
+use certus_cli::args::{OrDefault, SetToken, TokenTerms};
+use certus_cli::context::Context;
+use certus_cli::events::effects;
+use certus_cli::events::enforcement::exit_of;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count};
 use certus_client::operator::ManagerClient;
 use certus_client::view::alarms::named;
 use certus_pki::{Diagnostic, ServiceName, TokenId};
@@ -7,12 +13,6 @@ use certus_server::TokenName;
 use certus_wire::v1;
 
 use super::list;
-use crate::args::{OrDefault, SetToken, TokenTerms};
-use crate::context::Context;
-use crate::events::effects;
-use crate::events::enforcement::exit_of;
-use crate::output::format;
-use crate::output::terminal::{Exit, count};
 
 pub(crate) async fn run(context: &Context, mut set: SetToken) -> Result<Exit, Diagnostic> {
     let memberships =

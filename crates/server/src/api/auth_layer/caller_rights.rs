@@ -6,6 +6,7 @@ use certus_ca::store::StoreError;
 use certus_ca::{BlockTarget, NodeRecord, NodeState};
 use certus_pki::{Diagnostic, Grant, Peer, Role, Sha256, SpiffeId, error_code};
 use certus_raft::storage::StateView;
+use certus_server_core::issuing::unknown_certificates::{OnRecord, UnknownCertificates};
 use certus_tls::PeerIdentity;
 use tracing::warn;
 
@@ -13,7 +14,6 @@ use crate::api::authorise::{self, CallerRights};
 use crate::api::raft_sender::is_newer_than_state;
 use crate::api::{Caller, restored};
 use crate::context::ManagerContext;
-use crate::issuing::unknown_certificates::{OnRecord, UnknownCertificates};
 
 /// Decides by the applied state, which may lack committed entries.
 pub(super) fn decide(

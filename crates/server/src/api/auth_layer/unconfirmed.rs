@@ -11,14 +11,14 @@ use certus_ca::NodeState;
 use certus_ca::store::{StoreError, View};
 use certus_pki::{CertId, Diagnostic, Explain, Grant, Role, SpiffeId, error_code};
 use certus_raft::MemberId;
+use certus_server_core::state::poll::{NO_MAJORITY, Present};
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::{cert_id, cert_id_to_wire, parsed, v1};
 use futures_util::future::{Either, select};
 
 use crate::api::Caller;
 use crate::api::authorise::{Requirement, requirement};
 use crate::context::ManagerContext;
-use crate::state::poll::{NO_MAJORITY, Present};
-use crate::state::replicated_state::StateError;
 
 /// How long a finished answer waits for managers that are silent. One that has contributed to it was asked before.
 const REFUSED_WITHIN: Duration = Duration::from_millis(250);

@@ -3,6 +3,7 @@
 use certus_ca::{Command, Target};
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{CertId, Crl, Role, error_code};
+use certus_server_public::crl::Supply;
 use certus_wire::rpc::Incoming;
 use certus_wire::{MESSAGE_BYTES_MAX, v1};
 use futures_util::future::join_all;
@@ -11,7 +12,6 @@ use tracing::info;
 
 use super::Cluster;
 use crate::api::{caller_of, refuse};
-use crate::crl::Supply;
 
 /// The size of all lists of a call. Nodes get them in one message, together with the cluster's own.
 const LISTS_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2;

@@ -11,6 +11,8 @@ use certus_client::view::format::short_node;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::escape::shorten;
 use certus_pki::{Grant, Reason, Role, Sha256, SpiffeId, UnixTime, error_code};
+use certus_server_core::keys::sealing::new_salt;
+use certus_server_public::crl::WithoutSigner;
 use certus_wire::v1::{self, event_request, preview_request, selection};
 use certus_wire::{cert_id_to_wire, epoch_to_wire, parsed};
 use tonic::Status;
@@ -18,9 +20,7 @@ use tracing::info;
 
 use super::{Cluster, unexpected_reply};
 use crate::api::{refuse, reports, resolve_name, restored};
-use crate::crl::WithoutSigner;
 use crate::effects::to_wire;
-use crate::keys::sealing::new_salt;
 use crate::managers::remove::revoke_compromised::Reporter;
 
 impl Cluster {

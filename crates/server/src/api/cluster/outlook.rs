@@ -7,10 +7,9 @@ use certus_ca::{Holder, NodeRecord, ServiceHolder};
 use certus_client::view::judgement::{self, State};
 use certus_pki::renewal::warning_by_hand_at;
 use certus_pki::{Certificate, Role, UnixTime};
+use certus_server_core::state::view::Connected;
 use certus_wire::traffic::serial_end;
 use certus_wire::v1;
-
-use crate::state::view::Connected;
 
 /// The most periods in a request.
 const PERIODS_MAX: usize = 64;
@@ -84,7 +83,7 @@ pub(super) fn read(
         }
     }
     if let Some(company) = certus_ca::company(view, now)? {
-        add("signature", crate::state::company::leads_until(&company, now), &|| {
+        add("signature", certus_server_core::state::company::leads_until(&company, now), &|| {
             company.signature.root.short()
         });
     }

@@ -6,6 +6,7 @@ use certus_ca::{
     Circumstances, Holder, IssuerState, IssuerView, LifeCycleCommand, ServiceCert, Standings, Usage,
 };
 use certus_pki::{Diagnostic, SpiffeId, error_code};
+use certus_server_core::state::view::{Connected, failures_of};
 use certus_wire::v1;
 use tonic::Status;
 
@@ -13,7 +14,6 @@ use super::Cluster;
 use crate::api::refuse;
 use crate::api::services::cert_to_wire;
 use crate::effects::checklist_to_wire;
-use crate::state::view::{Connected, failures_of};
 
 /// The maximum number of names of one kind in a status.
 pub(super) const NAMES_MAX: usize = 20;

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use certus_ca::{Command, Effect, IssuerState};
 use certus_client::view::effects::revoke_intermediates;
 use certus_pki::{CertId, Certificate, Diagnostic, IssuerRef, SpiffeId, UnixTime, error_code};
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::{KEPT_AT_ONCE, epoch_to_wire, kept_from_wire, v1};
 use tonic::Status;
 
 use super::Cluster;
 use crate::api::{refuse, reports, restored};
 use crate::managers::remove::revoke_compromised::{CompromiseCleanup, Reporter, incomplete};
-use crate::state::replicated_state::StateError;
 
 impl Cluster {
     pub(super) async fn remove(

@@ -7,18 +7,16 @@ use certus_ca::{
     Subject, Target,
 };
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Feature, Grant, Reason, Serial, SpiffeId, error_code};
+use certus_pki::{CertId, Certificate, Feature, Grant, Reason, Serial, SpiffeId, error_code};
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::{cert_id_to_wire, epoch_to_wire, v1};
 use futures_util::future::join_all;
 use tonic::Status;
 use tracing::info;
 
 use super::{Cluster, unexpected_reply};
-use crate::api::resolve_name;
-use crate::api::resolve_name::Named;
+use crate::api::resolve_name::{self, Named};
 use crate::api::{refuse, restored};
-use crate::state::replicated_state::StateError;
-use certus_pki::{CertId, Certificate};
 
 impl Cluster {
     pub(super) async fn revoke_named(

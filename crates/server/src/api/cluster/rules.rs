@@ -7,6 +7,7 @@ use certus_ca::{
     RuleIssuer, TokenSubject, Wish,
 };
 use certus_pki::{ClusterName, Diagnostic, Lifetime, Role, SpiffeId, UnixTime, defaults, error_code};
+use certus_server_core::issuing::admission::Proof;
 use certus_sources::oidc::Redirect;
 use certus_wire::status::explanation_to_wire;
 use certus_wire::{Malformed, parsed, v1};
@@ -17,7 +18,6 @@ use super::Cluster;
 use super::outstanding::names;
 use crate::admit::{self, Tested, optional_id};
 use crate::api::refuse;
-use crate::issuing::admission::Proof;
 
 impl Cluster {
     pub(super) async fn add_rule(

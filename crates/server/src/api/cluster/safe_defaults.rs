@@ -2,11 +2,11 @@
 
 use certus_ca::{Amendment, Command};
 use certus_pki::{Feature, SpiffeId};
+use certus_server_core::state::features::{commands_to_use, require_support, try_features};
 use tonic::Status;
 
 use super::Cluster;
 use crate::api::{after, refuse};
-use crate::state::features::{commands_to_use, require_support, try_features};
 
 impl Cluster {
     /// Returns the commands for `amendment`: one, or without the feature one for each whole record.

@@ -7,6 +7,8 @@ use certus_ca::{
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::escape::shorten;
 use certus_pki::{Certificate, Feature, KeyType, Lifetime, NodeSubject, Role, SpiffeId, error_code};
+use certus_server_core::issuing::issuance::REPLACED_WITHIN;
+use certus_server_core::state::features::use_features;
 use certus_wire::{parsed, v1};
 use tonic::Status;
 use tracing::info;
@@ -14,8 +16,6 @@ use tracing::info;
 use super::{Cluster, not_initialised};
 use crate::api::refuse;
 use crate::api::tokens::token_to_wire;
-use crate::issuing::issuance::REPLACED_WITHIN;
-use crate::state::features::use_features;
 
 /// The profile name that permits all profiles.
 const ALL_PROFILES: &str = "all";
@@ -54,7 +54,7 @@ impl Cluster {
         let (before, issuers) = self.signing_issuers()?;
         let longest = request.leaf_lifetime_secs.max(request.operator_lifetime_secs);
         if longest > Some(before.signed_lifetime().secs()) {
-            crate::state::company::require_room_for_issuer(&self.context.state)?;
+            certus_server_core::state::company::require_room_for_issuer(&self.context.state)?;
         }
         let is_new_type = patch
             .iter()
@@ -164,8 +164,8 @@ impl Cluster {
 
     fn signing_issuers(&self) -> Result<(ClusterState, Vec<IssuerView>), Status> {
         let state = &self.context.state;
-        let (cluster, mut issuers) =
-            state.read(|view| Ok((certus_ca::cluster_state(view)?, certus_ca::all_issuers(view, state.now())?)))?;
+        let (cluster, mut issuers) = state
+            .read(|view| Ok((certus_ca::cluster_state(view)?, certus_ca::all_issuers(view, state.now())?)))?;
         issuers.retain(|issuer| issuer.state == IssuerState::Signing);
         Ok((cluster.ok_or_else(|| refuse(not_initialised()))?, issuers))
     }

@@ -5,6 +5,10 @@ use std::sync::Arc;
 use certus_ca::{Circumstances, IssuerPurpose, RootRecord, RootRotation};
 use certus_client::view::restore::waits;
 use certus_pki::{Certificate, Epoch, UnixTime};
+use certus_server_core::issuing::overdue::overdue;
+use certus_server_core::keys::signing_key::without_root_token;
+use certus_server_core::state::poll::ManagerPoll;
+use certus_server_core::state::view::Connected;
 use certus_wire::{epoch_to_wire, v1};
 use tonic::Status;
 
@@ -13,12 +17,8 @@ use super::{Cluster, not_initialised, outstanding};
 use crate::api::enforcement::{self, NAMED_MAX};
 use crate::api::{refuse, reports, restored};
 use crate::context::ManagerContext;
-use crate::issuing::overdue::overdue;
-use crate::keys::signing_key::without_root_token;
 use crate::root::followers::Followers;
 use crate::root::forecast::Forecast;
-use crate::state::poll::ManagerPoll;
-use crate::state::view::Connected;
 
 impl Cluster {
     /// Returns the status. Polls the managers again if the leader or the voters have changed during the first poll.
@@ -195,7 +195,11 @@ fn root_state(
         key_uri,
         former_key_uri,
         keys,
-        company: context.state.scan(|view| crate::state::company::status(view, now)).ok().flatten(),
+        company: context
+            .state
+            .scan(|view| certus_server_core::state::company::status(view, now))
+            .ok()
+            .flatten(),
         offline: forecast.offline,
         issuing_until: forecast.issuing_until.secs(),
         alert: alert.map(|alert| certus_wire::status::explanation_to_wire(&alert)),

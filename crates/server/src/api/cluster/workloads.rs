@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use certus_ca::{Command, Reply, ServiceCommand, ServiceHolder, ServiceReply, WorkloadRule};
 use certus_pki::{NodeId, SpiffeId, UnixTime};
+use certus_server_core::state::view::failures_of;
 use certus_wire::{parsed, v1};
 use tonic::Status;
 use tracing::info;
 
 use super::outstanding::{NAMES_MAX, names};
 use super::{Cluster, unexpected_reply};
-use crate::state::view::failures_of;
 
 impl Cluster {
     pub(super) async fn allow(

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use certus_pki::backoff::Backoff;
 use certus_pki::{CertId, Explain, SpiffeId};
+use certus_server_core::state::replicated_state::StateError;
 use tracing::debug;
 
 use crate::context::ManagerContext;
-use crate::state::replicated_state::StateError;
 
 /// The pauses between attempts, while the managers have no leader.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));

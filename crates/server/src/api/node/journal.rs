@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use certus_ca::store::{StoreError, View};
 use certus_ca::{JournalEntry, LifeCycleCommand, Refusal, Report, Witness, journal};
 use certus_pki::{CertId, Diagnostic, Epoch, Explain, KeptTrust, Role, SpiffeId, UnixTime, error_code};
+use certus_server_core::issuing::journal_seal::{JournalSeal, Recipient, SealedJournal};
+use certus_server_core::keys::sealing::new_salt;
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::{KEPT_AT_ONCE, epoch, epoch_to_wire, kept_from_wire, v1};
 use tracing::warn;
 
 use crate::context::ManagerContext;
-use crate::issuing::journal_seal::{JournalSeal, Recipient, SealedJournal};
-use crate::keys::sealing::new_salt;
-use crate::state::replicated_state::StateError;
 
 fn seal(context: &ManagerContext) -> Result<&JournalSeal, Diagnostic> {
     if let Some(seal) = context.journal_seal.get() {

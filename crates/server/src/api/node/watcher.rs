@@ -9,6 +9,9 @@ use certus_pki::defaults::{HEARTBEAT, PROGRAMS_MAX};
 use certus_pki::{
     CertId, Change, Diagnostic, Epoch, Explain, Features, KeptTrust, Peer, SpiffeId, error_code,
 };
+use certus_server_core::issuing::holders::is_live;
+use certus_server_core::state::directory::Mailbox;
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::rpc::Incoming;
 use certus_wire::v1;
 use certus_wire::v1::watch_update::Kind;
@@ -23,9 +26,6 @@ use crate::api::auth_layer::{forged, is_on_record};
 use crate::api::directory::Reporter;
 use crate::api::refuse;
 use crate::context::ManagerContext;
-use crate::issuing::holders::is_live;
-use crate::state::directory::Mailbox;
-use crate::state::replicated_state::StateError;
 
 /// The reports of connections that are read between two heartbeats. A node sends one, and a few after a stall.
 const TRAFFIC_REPORTS_MAX: u64 = 8;

@@ -11,18 +11,18 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{
     Bundle, Epoch, Feature, KeyType, NodeId, PrivateKey, Signer, SpiffeId, UnixTime, error_code,
 };
+use certus_server_core::keys::sealing::SealingKey;
+use certus_server_core::keys::signing_key::SigningKey;
+use certus_server_core::keys::signing_root::active_root;
+use certus_server_core::keys::{IssuingKey, KeysError, ManagerDir};
+use certus_server_core::state::migration::migrate_alone;
+use certus_server_core::state::replicated_state::{ReplicatedState, StateError};
 use certus_tls::{Identity, Snapshot};
 
 use super::replaced_root::RootReplaced;
 use super::{RestoreOptions, issuer};
 use crate::backup::records::Unconfirmed;
 use crate::backup::{Backup, BackupError};
-use crate::keys::sealing::SealingKey;
-use crate::keys::signing_key::SigningKey;
-use crate::keys::signing_root::active_root;
-use crate::keys::{IssuingKey, KeysError, ManagerDir};
-use crate::state::migration::migrate_alone;
-use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// The result of beginning the new generation.
 pub(super) struct NewGeneration {
@@ -123,7 +123,7 @@ pub(super) async fn begin(
     Ok(NewGeneration {
         operator: operator.transpose().map_err(state_error)?.flatten(),
         waiting,
-        checklist: state.checklist(circumstances).map_err(state_error)?,
+        checklist: crate::effects::checklist(state, circumstances).map_err(state_error)?,
         has_moved: moved_to.is_some(),
         had_journal,
         has_other_programs: services.iter().any(|cert| !matches!(cert.holder, ServiceHolder::Manager(_))),

@@ -3,14 +3,14 @@
 use certus_ca::{ClusterState, Command, IssuerPurpose, IssuerState, LifeCycleCommand};
 use certus_hsm::{KeyPlace, TokenKey};
 use certus_pki::{Diagnostic, Explain, Issuer, KeyType, Sha256, SpiffeId, error_code};
+use certus_server_core::issuing::issuer_keeper::{IssuerPlan, RootSigner, validity_under};
+use certus_server_core::keys::signing_key::SigningKey;
+use certus_server_core::keys::signing_root::active_root;
+use certus_server_core::keys::tokens::{keys_on_record, new_issuer_key};
+use certus_server_core::keys::{IssuingKey, KeysError, ManagerDir};
+use certus_server_core::state::replicated_state::{ReplicatedState, StateError};
 
 use crate::backup::BackupError;
-use crate::issuing::issuer_keeper::{IssuerPlan, RootSigner, validity_under};
-use crate::keys::signing_key::SigningKey;
-use crate::keys::signing_root::active_root;
-use crate::keys::tokens::{keys_on_record, new_issuer_key};
-use crate::keys::{IssuingKey, KeysError, ManagerDir};
-use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// The issuer of a restored manager.
 pub(super) struct Found {
@@ -44,7 +44,8 @@ async fn issuer(
     is_dry_run: bool,
 ) -> Result<(IssuingKey, bool), NewIssuerError> {
     let state_error = BackupError::StateError;
-    let read = state.read(|view| Ok((certus_ca::cluster_state(view)?, certus_ca::all_issuers(view, state.now())?)));
+    let read =
+        state.read(|view| Ok((certus_ca::cluster_state(view)?, certus_ca::all_issuers(view, state.now())?)));
     let (cluster, mut valid) = read.map_err(state_error)?;
     let cluster = cluster.ok_or(state_error(StateError::Mismatched { request: "restore" }))?;
     let cluster_key = manager_dir.cluster_key().map_err(BackupError::Keys)?;

@@ -113,7 +113,8 @@ fn home_state(view: &dyn View, own: &HomeIdentity, operator: &SpiffeId) -> Resul
     let recorded =
         own.serial.parse().ok().map(|serial| certus_ca::certs_by_serial(view, &serial)).transpose()?;
     let recorded = recorded.into_iter().flatten().find(is_own_key);
-    let has_root = certus_ca::all_roots(view)?.iter().any(|root| own.roots.contains(&root.key_hash.to_string()));
+    let has_root =
+        certus_ca::all_roots(view)?.iter().any(|root| own.roots.contains(&root.key_hash.to_string()));
     let is_requested = own.identity == operator.to_string();
     Ok(match recorded {
         None if !has_root => HomeState::OtherCluster,

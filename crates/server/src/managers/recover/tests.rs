@@ -6,9 +6,9 @@ use certus_ca::{Command, CreateToken};
 use certus_pki::{Explain, Grant, JoinToken, Lifetime, Role, error_code};
 use certus_raft::make_three;
 use certus_runtime::clock::system_clock;
+use certus_server_core::issuing::init::{InitOptions, init_cluster};
 
 use super::*;
-use crate::issuing::init::{InitOptions, init_cluster};
 use crate::{Manager, ManagerOptions};
 
 async fn initialized(dir: &Path) -> PathBuf {

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use certus_pki::{Peer, Sha256, SpiffeId, UnixTime};
+use certus_server_core::state::group::Managers;
 use parking_lot::Mutex;
-
-use crate::state::group::Managers;
 
 /// How long a report lasts: longer than an election. The removing manager repeats its report until the
 /// manager is off the record.

@@ -12,13 +12,13 @@ use axum::routing::post;
 use certus_ca::Command;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::error_code;
+use certus_server_core::state::replicated_state::StateError;
 use tokio::sync::watch;
 use tracing::info;
 
 use crate::admin_socket::answer;
 use crate::effects::EffectReport;
 use crate::managers::remove::removal::Removal;
-use crate::state::replicated_state::StateError;
 
 /// The timeout of the request: the command waits ten seconds for the answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(9);

@@ -15,21 +15,21 @@ use certus_ca::{Command, IssuerState, ManagerRecord, NodeState, Refusal, Reply};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Lifetime, Reason, SpiffeId, UnixTime, error_code};
 use certus_raft::{MemberId, MembershipError, ProposeError};
+use certus_server_core::state::group::Managers;
+use certus_server_core::state::manager_clients::says_revoked;
+use certus_server_core::state::poll::ManagerPoll;
+use certus_server_core::state::presence::Presence;
+use certus_server_core::state::replicated_state::StateError;
+use certus_server_core::state::requester;
+use certus_server_public::crl::RevocationLists;
 use certus_wire::v1::{self, RetireReply};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tonic::Code;
 use tracing::{info, warn};
 
-use crate::crl::RevocationLists;
 use crate::managers::remove::distrusted::Distrusted;
 use crate::managers::remove::notice::{RemovalNotice, announce_removal};
-use crate::state::group::Managers;
-use crate::state::manager_clients::says_revoked;
-use crate::state::poll::ManagerPoll;
-use crate::state::presence::Presence;
-use crate::state::replicated_state::StateError;
-use crate::state::requester;
 
 /// The timeout of a removal, which takes two log entries and possibly an election. A caller waits ten seconds
 /// for the answer.
@@ -53,7 +53,7 @@ const CLOCK_SKEW_MAX: Lifetime = Lifetime::from_minutes(1);
 /// Removes managers.
 pub(crate) struct Removal {
     pub(crate) lists: Arc<RevocationLists>,
-    pub(crate) dir: crate::keys::ManagerDir,
+    pub(crate) dir: certus_server_core::keys::ManagerDir,
     pub(crate) managers: Arc<Managers>,
     pub(crate) presence: Arc<Presence>,
     pub(crate) distrusted: Arc<Distrusted>,

@@ -6,11 +6,11 @@
 use certus_ca::{Command, LifeCycleCommand, NodeState, Refusal};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{CertId, Reason, SpiffeId, UnixTime, error_code};
+use certus_server_core::keys::sealing::new_salt;
+use certus_server_core::state::migration;
+use certus_server_core::state::replicated_state::{ReplicatedState, StateError};
 
-use crate::keys::sealing::new_salt;
 use crate::managers::remove::removal::{Removal, Removed};
-use crate::state::migration;
-use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// The tokens and clients that were revoked after the removal.
 #[derive(Debug, Default)]

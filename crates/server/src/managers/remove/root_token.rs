@@ -1,10 +1,10 @@
 //! Says what the removal of a manager means for a root in a PKCS#11 token.
 
 use certus_pki::{Sha256, SpiffeId};
+use certus_server_core::keys::signing_root::signing_root;
 
 use super::removal::Removal;
 use crate::effects::EffectReport;
-use crate::keys::signing_root::signing_root;
 
 impl Removal {
     /// Returns true if the root is online in a token.

@@ -4,10 +4,10 @@ use certus_ca::Command;
 use certus_raft::make_three;
 use certus_raft::storage::Storage;
 use certus_runtime::clock::system_clock;
+use certus_server_core::issuing::init::{InitOptions, init_cluster};
+use certus_server_core::keys::ManagerDir;
+use certus_server_core::keys::sealing::SealingKey;
 
-use crate::issuing::init::{InitOptions, init_cluster};
-use crate::keys::ManagerDir;
-use crate::keys::sealing::SealingKey;
 use crate::{Manager, ManagerOptions};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,12 +2,12 @@
 
 use certus_ca::{Effect, LifeCycleCommand};
 use certus_pki::{Certificate, Explain, Sha256};
+use certus_server_core::issuing::list_gate::{LOOK_MIN, Meanwhile};
+use certus_server_core::keys::signing_root::signing_root;
+use certus_server_core::state::replicated_state::StateError;
 use tracing::{debug, info};
 
 use super::RootRotator;
-use crate::issuing::list_gate::{LOOK_MIN, Meanwhile};
-use crate::keys::signing_root::signing_root;
-use crate::state::replicated_state::StateError;
 
 impl RootRotator {
     /// Holds back the root of the next rotation, if any program may check CRLs. Returns true if it is held.

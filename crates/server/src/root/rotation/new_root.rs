@@ -6,13 +6,13 @@ use certus_pki::defaults::{BACKDATE, ROOT_LIFETIME};
 use certus_pki::{
     CaPlan, Certificate, ClusterName, Diagnostic, Issuer, KeyType, Subject, UnixTime, Validity, error_code,
 };
+use certus_server_core::keys::fresh_serial;
+use certus_server_core::keys::signing_key::SigningKey;
+use certus_server_core::keys::signing_root::SigningRoot;
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
 
 use super::{NewRoot, RootRotator};
-use crate::keys::fresh_serial;
-use crate::keys::signing_key::SigningKey;
-use crate::keys::signing_root::SigningRoot;
 
 impl RootRotator {
     /// Generates a root with a unique subject: some verifiers confuse roots that have the same subject.

@@ -3,12 +3,12 @@
 use certus_ca::{Command, Effects, HolderKind, LifeCycleCommand, Outcome, RotateRoot};
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Lifetime, SpiffeId};
+use certus_server_core::keys::KeysError;
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
 
 use super::{RootRotator, check_overlap, explain_offline};
-use crate::keys::KeysError;
-use crate::state::replicated_state::StateError;
 
 impl RootRotator {
     /// Returns the effects that `request` would have. If the root's key is offline, the request must have a
@@ -64,7 +64,7 @@ impl RootRotator {
         let (cluster, former) = self.root_to_replace(&request.replaces)?;
         let is_planned = request.step() == Step::Begin;
         if is_planned {
-            crate::state::company::require_room_for_root(&self.managers.state)?;
+            certus_server_core::state::company::require_room_for_root(&self.managers.state)?;
         }
         if is_planned && former.is_offline() && request.cross.is_empty() {
             return Err(explain_offline(KeysError::RootOffline { root: former.key_hash }));

@@ -1,9 +1,9 @@
 //! Checks that the root which remains after a rotation can sign: its PKCS#11 token may have lost the key meanwhile.
 
 use certus_pki::Diagnostic;
+use certus_server_core::keys::signing_root::{SigningRoot, former_root};
 
 use super::RootRotator;
-use crate::keys::signing_root::{SigningRoot, former_root};
 
 impl RootRotator {
     /// Fails if finishing the rotation would leave a root that cannot sign.

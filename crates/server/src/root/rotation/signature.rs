@@ -3,11 +3,11 @@
 use certus_ca::{Command, Company, CompanyState, LifeCycleCommand, NameLimits, RootSignature};
 use certus_pki::chain::check_signed_root;
 use certus_pki::{Certificate, Csr, Diagnostic, SpiffeId, error_code};
+use certus_server_core::state::company;
 use certus_wire::v1;
 use certus_wire::v1::company_root_request::Step;
 
 use super::RootRotator;
-use crate::state::company;
 
 impl RootRotator {
     /// Carries out an operator's request.

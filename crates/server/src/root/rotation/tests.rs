@@ -1,12 +1,12 @@
 //! A rotation that finishes by itself, and which nodes follow it.
 
 use certus_ca::Withdrawal;
+use certus_server_core::issuing::journal_seal::JournalSeal;
+use certus_server_core::state::view::Connected;
 
 use super::*;
-use crate::issuing::journal_seal::JournalSeal;
 use crate::manager::tests::SingleManager;
 use crate::root::followers::Followers;
-use crate::state::view::Connected;
 
 const OVERLAP: Lifetime = Lifetime::from_days(30);
 

@@ -1,13 +1,12 @@
 //! Shows the last restore: what nodes have returned, what is suspended, and what remains.
 
+use certus_cli::output::format;
 use certus_client::view::restore::{
     former, held_admins, knowledge, listed, listed_up_to, rejected, returned_root, suspect_manager, unlisted,
 };
 use certus_pki::{Diagnostic, escape};
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::output::format;
 
 /// A restore or a recovery in JSON.
 #[derive(Serialize)]

@@ -1,15 +1,15 @@
 //! The report of `certus ca import`: what it imported, what it skipped, and the next steps.
 
 use certus_cadir::{Imported, ImportedCa, KeyState, Origin, Tool, may_sign_lists};
+use certus_cli::args::CaImport;
+use certus_cli::files::ca_dir::ADOPTED;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{count, thousands};
 use certus_client::files::in_shell;
 use certus_pki::{Lifetime, UnixTime};
 use serde::Serialize;
 
-use crate::args::CaImport;
 use crate::commands::ca::crl::DEFAULT_LIFETIME;
-use crate::files::ca_dir::ADOPTED;
-use crate::output::format;
-use crate::output::terminal::{count, thousands};
 
 /// The limit of certificates that the text names.
 const SHOWN_MAX: usize = 5;

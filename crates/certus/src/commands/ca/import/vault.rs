@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use certus_cadir::Source;
+use certus_cli::args::CaImport;
+use certus_cli::files;
 use certus_pki::{Diagnostic, error_code};
 use certus_sources::vault::{ExportRequest, VaultSpec};
 use zeroize::Zeroizing;
 
 use super::ProgressLine;
-use crate::args::CaImport;
-use crate::files;
 
 /// Reads the server or the mount at `url`.
 pub(super) async fn read(

@@ -3,13 +3,12 @@
 use std::collections::HashSet;
 
 use certus_cadir::{CaDir, CaDirError, CertStatus, NewLeaf, Output, Role};
+use certus_cli::args::CaInit;
+use certus_cli::context::Context;
 use certus_config::hosts::Host;
 use certus_pki::diagnostic::in_shell;
 use certus_pki::{AltName, Diagnostic, Explain, UnixTime};
 use serde::Serialize;
-
-use crate::args::CaInit;
-use crate::context::Context;
 
 /// A host whose certificate lacks requested names.
 #[derive(Serialize)]

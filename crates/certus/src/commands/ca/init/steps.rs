@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use certus_cadir::{CaDir, Layout};
+use certus_cli::args::CaInit;
 use certus_client::files::in_shell;
+use certus_pki::Subtree;
 use serde::Serialize;
 
-use crate::args::CaInit;
 use crate::commands::ca::created::CreatedCertificate;
 use crate::commands::ca::crl::{command, enforcing_steps};
-use certus_pki::Subtree;
 
 /// Of many hosts, the first ones show the pattern.
 const SHOWN_MAX: usize = 8;

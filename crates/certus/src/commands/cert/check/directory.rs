@@ -60,7 +60,7 @@ impl ExpiryCheck {
             return;
         }
         let place = path.display().to_string();
-        match crate::input::read(path) {
+        match certus_cli::input::read(path) {
             Ok(bytes) => match certus_pki::reader::read(&bytes, self.passphrase.as_ref()) {
                 Ok(contents) => self.contents(&place, contents),
                 // A container with a passphrase, or a file of another type.

@@ -1,9 +1,8 @@
 //! The format and the parts that `cert export` writes: those of the options, or else those of the file's name.
 
+use certus_cli::args::{Export, ExportForm, ExportPart, KeyForm};
+use certus_cli::files::output_file::Ending;
 use certus_pki::{Diagnostic, error_code};
-
-use crate::args::{Export, ExportForm, ExportPart, KeyForm};
-use crate::files::output_file::Ending;
 
 /// Returns the format, and sets the part that the name of the file implies.
 pub(super) fn choose(export: &mut Export) -> Result<ExportForm, Diagnostic> {

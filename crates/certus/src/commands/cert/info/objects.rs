@@ -4,6 +4,12 @@
 
 use std::path::Path;
 
+use certus_checks::probe::{self, Target};
+use certus_cli::args::Info;
+use certus_cli::context::Context;
+use certus_cli::files::secret;
+use certus_cli::output::format::{self, CertificateData, DiagnosticData, diagnostic_line};
+use certus_cli::output::terminal::{Exit, count};
 use certus_pki::crl::Crl;
 use certus_pki::inspect::{Details, KeyDetails, PrivateKeyDetails, RequestDetails};
 use certus_pki::key::{KeyError, Passphrase};
@@ -12,14 +18,8 @@ use certus_pki::reader::Contents;
 use certus_pki::{Diagnostic, Explain, UnixTime, error_code};
 use serde::Serialize;
 
-use crate::args::Info;
 use crate::commands::csr::info::{self, RequestData};
 use crate::commands::key::info::KeyData;
-use crate::context::Context;
-use crate::files::secret;
-use crate::output::format::{self, CertificateData, DiagnosticData, diagnostic_line};
-use crate::output::terminal::{Exit, count};
-use crate::probe::{self, Target};
 
 /// Entries of a revocation list that are shown; `--json` has all.
 const ENTRIES_SHOWN_MAX: usize = 20;
@@ -102,7 +102,7 @@ enum Object {
 /// Shows the content of a file.
 pub(crate) fn file(context: &Context, path: &Path, info: &Info) -> Result<Exit, Diagnostic> {
     let passphrase = info.ca_args.passphrase_file.as_deref().map(secret::passphrase_to_open).transpose()?;
-    let contents = crate::input::contents(path, passphrase.as_ref())?;
+    let contents = certus_cli::input::contents(path, passphrase.as_ref())?;
     let mut objects = objects(contents, passphrase.as_ref(), path);
     let is_shown = |object: &Object| !matches!(object, Object::Unreadable { .. });
     if !objects.iter().any(is_shown) {
@@ -110,7 +110,7 @@ pub(crate) fn file(context: &Context, path: &Path, info: &Info) -> Result<Exit, 
             Object::Unreadable { why, line, .. } => Some(why.fact("line", line)),
             _ => None,
         });
-        return Err(why.unwrap_or_else(nothing_known).fact("file", crate::input::display_path(path)));
+        return Err(why.unwrap_or_else(nothing_known).fact("file", certus_cli::input::display_path(path)));
     }
     add_key(&mut objects, info, passphrase.as_ref())?;
     Ok(show(context, &objects, info))
@@ -213,7 +213,7 @@ fn object(block: &Block, passphrase: Option<&Passphrase>, path: &Path) -> Option
             Err(error) => unreadable(error.explain(), true),
         },
         label if label.ends_with(pem::PRIVATE_KEY) => match PrivateKeyDetails::of_block(block, passphrase) {
-            Ok(key) => Object::Key { key, file: crate::input::display_path(path) },
+            Ok(key) => Object::Key { key, file: certus_cli::input::display_path(path) },
             Err(error) => {
                 let other_form = matches!(error, KeyError::Form { .. } | KeyError::Encryption { .. });
                 unreadable(error.explain(), !other_form)
@@ -235,8 +235,8 @@ fn add_key(
     passphrase: Option<&Passphrase>,
 ) -> Result<(), Diagnostic> {
     let Some(path) = &info.key else { return Ok(()) };
-    let diagnostic = |error: KeyError| error.explain().fact("file", crate::input::display_path(path));
-    let contents = crate::input::contents(path, passphrase)?;
+    let diagnostic = |error: KeyError| error.explain().fact("file", certus_cli::input::display_path(path));
+    let contents = certus_cli::input::contents(path, passphrase)?;
     let keys: Vec<_> =
         contents.blocks.iter().filter(|block| block.label.ends_with(pem::PRIVATE_KEY)).collect();
     let [block] = keys[..] else {
@@ -250,7 +250,7 @@ fn add_key(
     if key.kind.is_none() {
         return Err(diagnostic(KeyError::PassphraseNeeded));
     }
-    objects.push(Object::Key { key, file: crate::input::display_path(path) });
+    objects.push(Object::Key { key, file: certus_cli::input::display_path(path) });
     Ok(())
 }
 

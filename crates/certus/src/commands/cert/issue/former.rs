@@ -1,12 +1,12 @@
 //! `certus cert issue --force`: the new certificate keeps the names and limits of the one that it replaces.
 
 use certus_cadir::{CaDir, CaDirError, NewLeaf, Output};
+use certus_cli::args::Issue;
+use certus_cli::context::Context;
 use certus_pki::defaults::BACKDATE;
 use certus_pki::{AltName, Certificate, Diagnostic, KeyType, Lifetime, Names, Subject};
 
 use super::usage;
-use crate::args::Issue;
-use crate::context::Context;
 
 /// The certificate that is replaced. The default is none.
 #[derive(Default)]

@@ -3,6 +3,11 @@
 use std::path::Path;
 
 use certus_cadir::{CaDir, Existing, LeafKey, NewLeaf, Signing};
+use certus_cli::args::Issue;
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir::{self, serials};
+use certus_cli::files::output_file::Ending;
+use certus_cli::files::{self, secret};
 use certus_pki::export::{Strength, identity_to_pkcs12};
 use certus_pki::inspect::AnyPrivateKey;
 use certus_pki::{
@@ -10,13 +15,8 @@ use certus_pki::{
 };
 use zeroize::Zeroizing;
 
-use crate::args::Issue;
 use crate::commands::ca::created::{CreatedCertificate, created_elsewhere, note_limits};
 use crate::commands::cert::by_cluster::{self, Order, Signed};
-use crate::context::Context;
-use crate::files::ca_dir::{self, serials};
-use crate::files::output_file::Ending;
-use crate::files::{self, secret};
 
 /// A PKCS#12 file that can be written.
 pub(super) struct Pkcs12<'a> {
@@ -55,7 +55,8 @@ impl<'a> Pkcs12<'a> {
 
     /// Returns the certificates that the file has now, if the passphrase opens it.
     pub(super) fn replaced(&self) -> Vec<Certificate> {
-        let contents = self.path.is_file().then(|| crate::input::contents(self.path, Some(&self.passphrase)));
+        let contents =
+            self.path.is_file().then(|| certus_cli::input::contents(self.path, Some(&self.passphrase)));
         contents.and_then(|contents| contents.ok()?.certificates().ok()).unwrap_or_default()
     }
 

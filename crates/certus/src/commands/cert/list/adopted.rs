@@ -1,13 +1,12 @@
 //! `certus cert list --adopted`: certificates that the adopted CA issued before its adoption.
 
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, Listing, count};
 use certus_client::operator::{ManagerClient, PAGE};
 use certus_pki::{Diagnostic, Reason, Serial, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::{Exit, Listing, count};
 
 #[derive(Serialize)]
 struct Entry {

@@ -1,15 +1,15 @@
 //! `certus cert list` for a CA directory.
 
 use certus_cadir::{Access, CertStatus, Issued};
+use certus_cli::args::List;
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, table, thousands};
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use serde::Serialize;
 
-use crate::args::List;
 use crate::commands::ca::dependents;
-use crate::context::Context;
-use crate::files::ca_dir;
-use crate::output::format;
-use crate::output::terminal::{Exit, count, table, thousands};
 
 #[derive(Serialize)]
 struct Report {

@@ -1,12 +1,11 @@
 //! Sort orders for which the managers have no index: fetches all certificates, sorts them locally, and keeps the first.
 
+use certus_cli::args::{List, SortOrder};
+use certus_cli::output::cursor::{Cursor, Kind};
 use certus_client::operator::{ManagerClient, PAGE};
 use certus_client::view::selection::Certs;
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_wire::v1;
-
-use crate::args::{List, SortOrder};
-use crate::output::cursor::{Cursor, Kind};
 
 /// Limit of certificates that are sorted here: about 30 MB, with 300 bytes each.
 const SORTED_MAX: usize = 100_000;

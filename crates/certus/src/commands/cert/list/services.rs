@@ -1,14 +1,14 @@
 //! The part of `certus cert list` with the certificates of services, which follow those of nodes.
 
+use certus_cli::args::{List, SortOrder};
+use certus_cli::output::cursor::{Cursor, Kind};
+use certus_cli::output::format::{self, IssuedData, State};
+use certus_cli::output::terminal::Listing;
 use certus_client::operator::{ManagerClient, PAGE};
 use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 
 use super::order::{request, selection};
-use crate::args::{List, SortOrder};
-use crate::output::cursor::{Cursor, Kind};
-use crate::output::format::{self, IssuedData, State};
-use crate::output::terminal::Listing;
 
 /// A cursor before the first certificate: an empty one does not exist.
 const BEGIN: [u8; 1] = [0];

@@ -1,12 +1,11 @@
 //! `certus cert list --unknown`: certificates in use that are not on record.
 
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count, table};
 use certus_pki::UnixTime;
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::{Exit, count, table};
 
 #[derive(Serialize)]
 struct Unknown {

@@ -1,11 +1,10 @@
 //! The expiry of the signing CA. No certificate can outlive its CA, so the CA must be replaced in time.
 
 use certus_cadir::{CaDir, CaReplacement, Phase, RenewedBy, Signing, SigningPath, is_due_for_replacement};
+use certus_cli::args::CaSelection;
+use certus_cli::files::{self, ca_dir};
 use certus_client::files::in_shell;
 use certus_pki::{Certificate, Diagnostic, UnixTime, error_code};
-
-use crate::args::CaSelection;
-use crate::files::{self, ca_dir};
 
 /// The CA that expires first in the path from the signing CA to the root.
 pub(super) struct CaExpiry {

@@ -1,10 +1,10 @@
 //! The notes of `certus cert renew` on what differs from the old certificates.
 
 use certus_cadir::{CaDir, Issued, PlannedRenewal, Renewal, Signing};
+use certus_cli::context::Context;
 
 use super::Part;
 use crate::commands::ca::dependents::names;
-use crate::context::Context;
 
 /// Notes the certificates whose issuer changes.
 pub(super) fn note_other_issuer(context: &Context, dir: &CaDir, part: &Part) {

@@ -1,17 +1,17 @@
 //! `certus cert revoke` for a CA directory. Peers learn of the revocation from the next revocation list.
 
 use certus_cadir::{ALL_LISTS, Access, CaDir, CaDirError, Issued, Role, may_sign_lists};
+use certus_cli::args::Revoke;
+use certus_cli::context::Context;
+use certus_cli::files::ca_dir;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, count};
 use certus_client::files::in_shell;
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use serde::Serialize;
 
-use crate::args::Revoke;
 use crate::commands::ca::crl::{ListUpdate, command, enforcing_steps, update_lists};
 use crate::commands::ca::dependents::names;
-use crate::context::Context;
-use crate::files::ca_dir;
-use crate::output::format;
-use crate::output::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Report {
@@ -65,7 +65,7 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
                 false => "create the CRL with `certus ca crl`, and copy it to the hosts".to_owned(),
             }),
         };
-        return Ok(crate::events::effects::report_dry_run(context, &[effect]));
+        return Ok(certus_cli::events::effects::report_dry_run(context, &[effect]));
     }
     let mut update = ListUpdate::Written;
     if let Some(plan) = &plan {

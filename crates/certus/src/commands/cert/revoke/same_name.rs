@@ -1,13 +1,12 @@
 //! Finds the service certificates that are valid after their name was revoked: those that were issued meanwhile.
 
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::count;
 use certus_client::operator::{ManagerClient, PAGE};
 use certus_pki::{Diagnostic, San, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::count;
 
 /// The limit of certificates that are listed. A client that renews each hour can leave thousands.
 const NAMED_MAX: usize = 100;

@@ -2,16 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use certus_cli::args::Rotate;
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, Listing, Terminal, count, thousands};
 use certus_client::operator::{ManagerClient, PAGE};
 use certus_pki::{Diagnostic, Role};
 use certus_wire::v1;
 use serde::Serialize;
 use tokio::task::JoinSet;
-
-use crate::args::Rotate;
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::{Exit, Listing, Terminal, count, thousands};
 
 /// The interval between two checks of a node that was notified.
 const CHECK_EVERY: Duration = Duration::from_millis(250);

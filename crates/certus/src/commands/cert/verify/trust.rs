@@ -5,13 +5,13 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use certus_cadir::{Access, CaDir, Inventory};
+use certus_cli::args::Verify;
 use certus_config::trusted_roots::{self, FILE_VARIABLE};
 use certus_pki::chain::{ChainRejection, check_root, issuers_above};
 use certus_pki::crl::Crl;
 use certus_pki::{Certificate, Diagnostic, Explain, Sha256, error_code, pem};
 
 use super::certificates;
-use crate::args::Verify;
 
 /// The variable of openssl that replaces the system's directories.
 const DIR_VARIABLE: &str = "SSL_CERT_DIR";
@@ -153,11 +153,12 @@ fn roots_in(dir: &Path) -> Result<Vec<Vec<u8>>, Diagnostic> {
 
 /// Returns the revocation lists in a file, at least one.
 pub(super) fn lists(path: &Path) -> Result<Vec<Crl>, Diagnostic> {
-    let diagnostic =
-        |error: certus_pki::crl::CrlError| error.explain().fact("file", crate::input::display_path(path));
-    let bytes = crate::input::read_up_to(path, certus_pki::crl::CRL_BYTES_MAX as u64)?;
+    let diagnostic = |error: certus_pki::crl::CrlError| {
+        error.explain().fact("file", certus_cli::input::display_path(path))
+    };
+    let bytes = certus_cli::input::read_up_to(path, certus_pki::crl::CRL_BYTES_MAX as u64)?;
     let contents = certus_pki::reader::read(&bytes, None)
-        .map_err(|error| error.explain().fact("file", crate::input::display_path(path)))?;
+        .map_err(|error| error.explain().fact("file", certus_cli::input::display_path(path)))?;
     let blocks = contents.labelled(pem::X509_CRL);
     let lists =
         blocks.map(|block| Crl::from_der(&block.der)).collect::<Result<Vec<_>, _>>().map_err(diagnostic)?;

@@ -2,14 +2,13 @@
 
 use std::path::Path;
 
+use certus_cli::files;
+use certus_cli::output::format::{self, DiagnosticData};
+use certus_cli::output::terminal::count;
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::files;
-use crate::output::format::{self, DiagnosticData};
-use crate::output::terminal::count;
 
 /// The state without a webhook.
 pub(super) const NONE: &str = "none; to set one: certus cluster set --notify-file FILE";

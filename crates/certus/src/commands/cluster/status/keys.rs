@@ -1,10 +1,9 @@
 //! The places of the cluster's keys in `certus cluster status`.
 
+use certus_cli::output::format;
 use certus_pki::UnixTime;
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::output::format;
 
 /// The keys of one manager.
 #[derive(Serialize)]

@@ -1,14 +1,14 @@
 //! The status from a manager that withholds its records, because no majority confirms the operator's grant.
 
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, shown_label};
 use certus_client::operator::ManagerClient;
 use certus_pki::Diagnostic;
 use certus_wire::v1;
 use serde::Serialize;
 
 use super::Away;
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::{Exit, shown_label};
 
 /// The keys of the full report that every member may know.
 #[derive(Serialize)]

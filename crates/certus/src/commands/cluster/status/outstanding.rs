@@ -1,11 +1,10 @@
 //! The pending actions of operators and certificate holders in `certus cluster status`.
 
+use certus_cli::output::format;
+use certus_cli::output::terminal::count;
 use certus_pki::UnixTime;
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::output::format;
-use crate::output::terminal::count;
 
 /// The most names of one kind that the text shows.
 const NAMED_MAX: usize = 5;

@@ -1,13 +1,12 @@
 //! The certificates of other programs in `certus cluster status`: those that workers cannot put in force, and those
 //! that a person must renew.
 
+use certus_cli::output::format;
+use certus_cli::output::terminal::shown_label;
 use certus_pki::UnixTime;
 use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::output::format;
-use crate::output::terminal::shown_label;
 
 /// The programs and workloads that do not have or do not use their current certificate, as data.
 #[derive(Serialize)]

@@ -1,11 +1,10 @@
 //! The last root rotation in `certus cluster status`: which nodes have the new root, and how long external clients can
 //! keep an earlier root.
 
+use certus_cli::output::format;
 use certus_pki::UnixTime;
 use certus_wire::v1;
 use serde::Serialize;
-
-use crate::output::format;
 
 /// The limit of node names in the text.
 const NAMED_MAX: usize = 5;
@@ -92,7 +91,7 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
             ),
         ));
         if rotation.is_held {
-            lines.push(("", format!("the new root {}", crate::events::lists::HELD)));
+            lines.push(("", format!("the new root {}", certus_cli::events::lists::HELD)));
         }
         let finish = if end > now { "--finish" } else { "--finish --force" };
         if !is_awaited && !rotation.is_held {

@@ -3,14 +3,13 @@
 use std::io::BufRead;
 use std::path::Path;
 
+use certus_cli::files;
+use certus_cli::output::terminal::Terminal;
 use certus_os::system::HiddenInput;
 use certus_pki::key::Passphrase;
 use certus_pki::reader::{self, Unreadable};
 use certus_pki::{Diagnostic, error_code, pem};
 use zeroize::Zeroizing;
-
-use crate::files;
-use crate::output::terminal::Terminal;
 
 pub(super) const CERTIFICATE: &str = pem::CERTIFICATE;
 /// The suffix of the labels of private keys.
@@ -39,7 +38,7 @@ pub(super) fn certificates(texts: &[&str]) -> Result<String, Diagnostic> {
 
 /// Returns the certificates in a file, as PEM.
 pub(super) fn certificates_in(path: &Path) -> Result<String, Diagnostic> {
-    let contents = crate::input::contents(path, None)?;
+    let contents = certus_cli::input::contents(path, None)?;
     let all: String =
         contents.labelled(CERTIFICATE).map(|block| pem::encode(CERTIFICATE, &block.der)).collect();
     if all.is_empty() { Err(missing_error(path, "a certificate")) } else { Ok(all) }
@@ -47,7 +46,7 @@ pub(super) fn certificates_in(path: &Path) -> Result<String, Diagnostic> {
 
 /// Returns the private key in a file, as PEM.
 pub(crate) fn key_in(path: &Path, passphrase: Option<&Passphrase>) -> Result<Zeroizing<String>, Diagnostic> {
-    let contents = crate::input::contents(path, passphrase)?;
+    let contents = certus_cli::input::contents(path, passphrase)?;
     let key = contents.blocks.iter().find(|block| block.label.ends_with(PRIVATE_KEY));
     let key = key.ok_or_else(|| missing_error(path, "a private key"))?;
     Ok(Zeroizing::new(pem::encode(&key.label, &key.der)))
@@ -56,7 +55,7 @@ pub(crate) fn key_in(path: &Path, passphrase: Option<&Passphrase>) -> Result<Zer
 fn missing_error(path: &Path, what: &str) -> Diagnostic {
     Diagnostic::new(
         error_code::BAD_ENCODING,
-        format!("{} does not contain {what}", crate::input::display_path(path)),
+        format!("{} does not contain {what}", certus_cli::input::display_path(path)),
     )
     .compared(what, "something else")
 }

@@ -1,6 +1,9 @@
 //! The questions of `certus init`.
 
 use certus_cadir::mesh::{self, AgentRequest, Pems};
+use certus_cli::args::InitAgent;
+use certus_cli::files::ca_dir;
+use certus_cli::output::terminal::Terminal;
 use certus_client::home;
 use certus_pki::key::Passphrase;
 use certus_pki::{AltName, Diagnostic, PrivateKey, UnixTime, error_code};
@@ -8,9 +11,6 @@ use inquire::{Confirm, InquireError, Password, Select, Text};
 
 use super::document::Plan;
 use super::paste::{CERTIFICATE, PRIVATE_KEY, certificates, paste, private_key};
-use crate::args::InitAgent;
-use crate::files::ca_dir;
-use crate::output::terminal::Terminal;
 
 /// The answer to the first question.
 pub(super) enum Answer {

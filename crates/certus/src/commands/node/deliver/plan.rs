@@ -6,14 +6,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use certus_cli::args::Deliver;
 use certus_config::{CONFIG_BYTES_MAX, parse_plan};
 use certus_node::programs::Plan;
 use certus_os::files::directory::{Access, Directory, read_trusted};
 use certus_os::files::replace::SECRET_MODE;
 use certus_pki::{Diagnostic, error_code};
 use zeroize::Zeroizing;
-
-use crate::args::Deliver;
 
 /// The default file with variables. `certus-worker.service` reads it too.
 const ENV_FILE: &str = "certus.env";

@@ -1,16 +1,15 @@
 //! `certus node remove --expired`: removes workers that expired and did not come back.
 
+use certus_cli::args::RemoveNode;
+use certus_cli::context::Context;
+use certus_cli::output::format;
+use certus_cli::output::terminal::{Exit, Terminal, count};
 use certus_client::operator::{ManagerClient, PAGE};
+use certus_client::view::node_state::NodeState;
 use certus_pki::{Diagnostic, Lifetime, UnixTime, error_code};
 use certus_wire::v1;
 use inquire::Confirm;
 use serde::Serialize;
-
-use crate::args::RemoveNode;
-use crate::context::Context;
-use crate::output::format;
-use crate::output::terminal::{Exit, Terminal, count};
-use certus_client::view::node_state::NodeState;
 
 #[derive(Serialize)]
 struct Report {
@@ -37,7 +36,7 @@ pub(crate) async fn run(context: &Context, remove: &RemoveNode, since: Lifetime)
             remedy: None,
         };
         let effects = Vec::from_iter((effect.count > 0).then_some(effect));
-        return Ok(crate::events::effects::report_dry_run(context, &effects));
+        return Ok(certus_cli::events::effects::report_dry_run(context, &effects));
     }
     if !remove.yes && !found.is_empty() {
         confirm(context.terminal, found.len())?;
@@ -93,7 +92,7 @@ async fn expired(
 
 fn confirm(terminal: Terminal, nodes: usize) -> Result<(), Diagnostic> {
     let not_removed = |message: &str| {
-        Diagnostic::new(error_code::USAGE, message.to_owned()).hint(crate::context::with_yes())
+        Diagnostic::new(error_code::USAGE, message.to_owned()).hint(certus_cli::context::with_yes())
     };
     if !terminal.can_ask() {
         return Err(not_removed("removing nodes needs a confirmation, and this is not a terminal"));

@@ -2,13 +2,12 @@
 
 use std::path::PathBuf;
 
+use certus_cli::args::StartAgent;
+use certus_cli::context::Context;
+use certus_cli::output::terminal::Exit;
 use certus_config::NodeKind;
 use certus_node::NodeBuilder;
 use certus_pki::Diagnostic;
-
-use crate::args::StartAgent;
-use crate::context::Context;
-use crate::output::terminal::Exit;
 
 pub(crate) async fn run(context: &Context, start: &StartAgent) -> Result<Exit, Diagnostic> {
     let source = super::source(&start.proxy, NodeKind::Agent);

@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
+use certus_cli::args::StartManager;
+use certus_cli::context::Context;
+use certus_cli::daemon::Signals;
+use certus_cli::files::secret;
+use certus_cli::local::manager::DRILL_MARK;
+use certus_cli::output::terminal::Exit;
 use certus_pki::Diagnostic;
 use certus_server::{Manager, ManagerOptions};
-
-use crate::args::StartManager;
-use crate::context::Context;
-use crate::daemon::Signals;
-use crate::files::secret;
-use crate::local::manager::DRILL_MARK;
-use crate::output::terminal::Exit;
 
 pub(crate) async fn run(context: &Context, start: StartManager) -> Result<Exit, Diagnostic> {
     let mut options = ManagerOptions::new(context.data_dir(start.daemon.data_dir.clone(), "manager")?);

@@ -2,6 +2,12 @@
 
 use std::path::Path;
 
+use certus_cli::args::StartWorker;
+use certus_cli::args::options::oidc::source_of;
+use certus_cli::context::Context;
+use certus_cli::files::read_text_file;
+use certus_cli::join_token::{self, TokenSources};
+use certus_cli::output::terminal::Exit;
 use certus_client::files::NodeDir;
 use certus_client::home;
 use certus_config::{Config, NodeKind, Source};
@@ -10,13 +16,6 @@ use certus_pki::jwt::PodToken;
 use certus_pki::token::Pin;
 use certus_pki::{Diagnostic, Explain, JoinToken, NodeId, Role, error_code};
 use certus_sources::oidc::TokenSource;
-
-use crate::args::StartWorker;
-use crate::args::options::oidc::source_of;
-use crate::context::Context;
-use crate::files::read_text_file;
-use crate::join_token::{self, TokenSources};
-use crate::output::terminal::Exit;
 
 pub(crate) async fn run(context: &Context, start: &StartWorker) -> Result<Exit, Diagnostic> {
     let source = Source {
@@ -39,7 +38,7 @@ pub(crate) async fn run(context: &Context, start: &StartWorker) -> Result<Exit, 
     let worker = with_identity(context, start, id, &config, succession.dir())?
         .succession(Some(succession))
         .publish(config.publish.clone())
-        .delivery(start.delivery_dir.clone(), crate::probe::for_checks());
+        .delivery(start.delivery_dir.clone(), certus_checks::probe::for_checks());
     let worker = super::configure(worker, &start.daemon, &source, &config)?;
     super::run(worker.start(), store, &source, config).await
 }
