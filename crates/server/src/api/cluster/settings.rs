@@ -1,8 +1,8 @@
 //! Changes the settings of the cluster, and those of its tokens.
 
 use certus_ca::{
-    Amendment, AnyToken, ClusterState, Effects, HolderKind, IssuerState, IssuerView, Outcome, Policy,
-    Refusal, ServiceProfile, Setting, Subject, TokenName,
+    Amendment, AnyToken, ClusterState, Command, Effects, HolderKind, IssuerState, IssuerView,
+    LifeCycleCommand, Outcome, Policy, Refusal, ServiceProfile, Setting, Subject, TokenName,
 };
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::escape::shorten;
@@ -63,7 +63,16 @@ impl Cluster {
             // Without it, the log cannot record that new nodes get a bare id too.
             use_features(&self.context.managers, Feature::SafeDefaults).await?;
         }
-        self.amend(&self.amending(Amendment::Settings(patch), &by).await?).await?;
+        let amendment = Amendment::Settings(patch);
+        let whole = self.resolved(&amendment, &by)?;
+        // These merge nothing, so they need not end the way back to 0.1.0.
+        let commands = match whole[..] {
+            [Command::SetPublicUrl { .. } | Command::LifeCycle(LifeCycleCommand::SetNodeSubject { .. })] => {
+                whole
+            }
+            _ => self.amending(amendment, &by).await?,
+        };
+        self.amend(&commands).await?;
         info!(asked = ?request, %by, "the settings were changed");
         if request.public_url.is_some() {
             // The operator's next command may renew all nodes.
@@ -137,7 +146,7 @@ impl Cluster {
         let forget_after = request.forget_after_secs.map(unless_zero);
         let amendment = Amendment::Terms { token: id, leaf_lifetime, forget_after, profiles, added, removed };
         let commands = self.amending(amendment.clone(), &by).await?;
-        let revokes_removed = matches!(commands[..], [certus_ca::Command::Amend { .. }]);
+        let revokes_removed = matches!(commands[..], [Command::Amend { .. }]);
         let mut effects = match has_removal {
             true => state.preview(&self.resolved(&amendment, &by)?).await.unwrap_or_default(),
             false => Effects::default(),
