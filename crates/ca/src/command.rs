@@ -25,35 +25,29 @@ use service::ServiceCommand;
 
 /// One change of the cluster's state, decided by [`decide`](crate::decide::decide) on every replica. Exhaustive on
 /// purpose: it lists everything that the log can contain.
+///
+/// In all commands and events, `by` is the requester, and a root or an issuer is named by the hash of its public key.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x01)]
 #[repr(u8)]
+#[expect(missing_docs, reason = "the names of most fields say all")]
 pub enum Command {
     /// Initialises the cluster. Must be the first command and cannot be repeated.
     Genesis(Genesis) = 1,
     /// Creates a token.
     CreateToken(CreateToken) = 2,
     /// Revokes a token.
-    RevokeToken {
-        /// The token.
-        token: TokenId,
-        /// The requesting identity.
-        by: SpiffeId,
-    } = 3,
+    RevokeToken { token: TokenId, by: SpiffeId } = 3,
     /// Records the certificate of a joining node.
     Admit {
-        /// The node's request.
         request: JoinRequest,
-        /// The time at which its certificate was planned.
         planned_at: UnixTime,
         /// The signed certificate.
         der: Vec<u8>,
     } = 4,
     /// Records a renewed certificate.
     Renew {
-        /// The node's request.
         request: RenewRequest,
-        /// The time at which its certificate was planned.
         planned_at: UnixTime,
         /// The signed certificate.
         der: Vec<u8>,
@@ -62,25 +56,15 @@ pub enum Command {
     Revoke {
         /// The node or certificate.
         target: Target,
-        /// The reason.
         reason: Reason,
-        /// The requesting identity.
         by: SpiffeId,
     } = 6,
     /// Sends a directive to a node.
-    Direct {
-        /// The node.
-        node: SpiffeId,
-        /// The directive.
-        directive: Directive,
-        /// The requesting identity.
-        by: SpiffeId,
-    } = 7,
+    Direct { node: SpiffeId, directive: Directive, by: SpiffeId } = 7,
     /// Adds an issuer whose leaf certificates are accepted.
     AddIssuer {
         /// The issuer's certificate, signed by an active root.
         der: Vec<u8>,
-        /// The requesting identity.
         by: SpiffeId,
     } = 8,
     /// Gives a node of role manager its member number and its issuer. It may then replicate and sign.
@@ -93,42 +77,27 @@ pub enum Command {
         address: String,
     } = 10,
     /// Makes a learner a voter.
-    Promote {
-        /// The manager.
-        node: SpiffeId,
-        /// The requesting identity.
-        by: SpiffeId,
-    } = 11,
+    Promote { node: SpiffeId, by: SpiffeId } = 11,
     /// Removes a manager: revokes its node and ends its membership.
     RemoveManager {
-        /// The manager.
         node: SpiffeId,
         /// True if the manager's keys may have leaked. Its issuers are then distrusted at once.
         compromised: bool,
-        /// The requesting identity.
         by: SpiffeId,
     } = 12,
     /// Distrusts the issuers of a removed manager.
     DistrustIssuers {
         /// The manager's former member number.
         member: u64,
-        /// The requesting identity.
         by: SpiffeId,
     } = 13,
     /// Deletes the encrypted key of the root, which the operator then keeps in a file.
-    TakeRootOffline {
-        /// The root's key.
-        root: Sha256,
-        /// The requesting identity.
-        by: SpiffeId,
-    } = 30,
+    TakeRootOffline { root: Sha256, by: SpiffeId } = 30,
     /// Stores the root's key again, newly encrypted.
     BringRootOnline {
-        /// The root's key.
         root: Sha256,
         /// The root's private key, encrypted by the manager that received it; never decrypted here.
         key_sealed: Vec<u8>,
-        /// The requesting identity.
         by: SpiffeId,
     } = 31,
     /// Replaces the root.
@@ -137,69 +106,41 @@ pub enum Command {
     FinishRootRotation {
         /// The new root of the rotation. The command is refused if another root signs by then.
         signing: Sha256,
-        /// The requesting identity.
         by: SpiffeId,
     } = 41,
     /// Undoes the last root rotation: the replaced root signs again.
     UndoRootRotation {
         /// The new root of the rotation. The command is refused if another root signs by then.
         signing: Sha256,
-        /// The requesting identity.
         by: SpiffeId,
     } = 42,
     /// Accepts certificates of a CA outside the cluster, and records those that it issued. Repeated for more
     /// certificates than fit into one command.
     AdoptCa(AdoptCa) = 45,
     /// Publishes the CRL of the adopted root, or of a CA below it.
-    AdoptIssuer {
-        /// The CA.
-        issuer: AdoptedIssuer,
-        /// The requesting identity.
-        by: SpiffeId,
-    } = 54,
+    AdoptIssuer { issuer: AdoptedIssuer, by: SpiffeId } = 54,
     /// Ends the trust in the adopted CA.
-    DistrustAdoptedCa {
-        /// The requesting identity.
-        by: SpiffeId,
-    } = 46,
+    DistrustAdoptedCa { by: SpiffeId } = 46,
     /// Changes the cluster's policy.
-    SetPolicy {
-        /// The whole policy.
-        policy: Policy,
-        /// The requesting identity.
-        by: SpiffeId,
-    } = 47,
+    SetPolicy { policy: Policy, by: SpiffeId } = 47,
     /// Changes the address at which the cluster publishes its revocation lists.
     SetPublicUrl {
         /// The address in later certificates; `None` if they have none.
         url: Option<PublicUrl>,
-        /// The requesting identity.
         by: SpiffeId,
     } = 49,
     /// Changes an operator's grant.
-    SetGrant {
-        /// The operator.
-        node: SpiffeId,
-        /// The operator's grant.
-        grant: Grant,
-        /// The requesting identity.
-        by: SpiffeId,
-    } = 48,
-    /// A restore, as earlier versions wrote it. See [`BeginGeneration`].
+    SetGrant { node: SpiffeId, grant: Grant, by: SpiffeId } = 48,
+    /// A restore, as earlier versions wrote it. See [`BeginGeneration`]. By a manager.
     Restore {
         /// The time at which the backup was made.
         made_at: UnixTime,
-        /// The restored manager.
         by: SpiffeId,
     } = 50,
-    /// A recovery, as earlier versions wrote it. See [`BeginGeneration`].
-    Recover {
-        /// The manager.
-        by: SpiffeId,
-    } = 51,
+    /// A recovery, as earlier versions wrote it. See [`BeginGeneration`]. By a manager.
+    Recover { by: SpiffeId } = 51,
     /// Permits the log and the state to use a feature.
     UseFeature {
-        /// The feature's name.
         feature: String,
         /// The member numbers of the managers that support it. Refused unless these are all managers.
         members: Vec<u64>,
@@ -208,25 +149,15 @@ pub enum Command {
     } = 60,
     /// [`Command::RegisterManager`] for a manager that states its features. Required once any feature is in
     /// use.
-    RegisterManagerWithFeatures {
-        /// The manager.
-        registration: RegisterManager,
-        /// The names of its features.
-        features: Vec<String>,
-    } = 61,
+    RegisterManagerWithFeatures { registration: RegisterManager, features: Vec<String> } = 61,
     /// Skips every revision that a single manager may have used before an older copy of its data was
-    /// restored.
-    Resume {
-        /// The manager.
-        by: SpiffeId,
-    } = 53,
+    /// restored. By a manager.
+    Resume { by: SpiffeId } = 53,
     /// Revokes an unknown certificate: one issued after the backup from which the cluster was restored.
     RevokeUnrecorded {
         /// The known facts about the certificate.
         cert: UnrecordedCert,
-        /// The reason.
         reason: Reason,
-        /// The requesting identity.
         by: SpiffeId,
     } = 52,
     /// A command about external clients, which get their certificates over ACME.
@@ -234,12 +165,7 @@ pub enum Command {
     /// An event in the life of the cluster.
     LifeCycle(LifeCycleCommand) = 90,
     /// Changes a part of a record, and keeps the rest.
-    Amend {
-        /// The change.
-        amendment: Amendment,
-        /// The requesting identity.
-        by: SpiffeId,
-    } = 91,
+    Amend { amendment: Amendment, by: SpiffeId } = 91,
 }
 
 impl Command {

@@ -22,6 +22,15 @@ pub use side_tasks::SideTask;
 #[doc(hidden)]
 pub use source_status::SourceStatus;
 
+/// Registers fields of `$metrics`, each with its name and its help text.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! register {
+    ($registry:ident, $metrics:ident, { $($field:ident as $name:literal: $help:literal;)* }) => {
+        $($registry.register($name, $help, $metrics.$field.clone());)*
+    };
+}
+
 /// The metrics of one process. Cheap to clone; all clones are the same.
 #[derive(Clone)]
 pub struct Metrics(Arc<Families>);
@@ -200,116 +209,49 @@ impl Metrics {
     pub fn register(&self, registry: &mut Registry) {
         let n = &*self.0;
         let registry = registry.sub_registry_with_prefix("certus");
-        registry.register(
-            "certificate_not_after_seconds",
-            "Expiry of the node's own certificate, its intermediate CA and its root, Unix time",
-            n.certificate_not_after.clone(),
-        );
-        registry.register(
-            "certificate_not_before_seconds",
-            "Begin of the validity of the node's own certificate, Unix time",
-            n.certificate_not_before.clone(),
-        );
-        registry.register("handshakes", "TLS handshakes by side and outcome", n.handshakes.clone());
-        registry.register("renewals", "Renewals of the node's own certificate", n.renewals.clone());
-        registry.register(
-            "certificate_unsaved",
-            "1 while the node's own certificate is in memory only, because the disk cannot be written",
-            n.unsaved.clone(),
-        );
-        registry.register(
-            "connections_cut",
-            "Open connections that were terminated, for any reason: trust, time, policy or configuration",
-            n.connections_cut.clone(),
-        );
-        registry.register("connections_live", "Open TLS connections", n.connections_live.clone());
-        registry.register(
-            "connections_carried",
-            "Proxied connections that have ended, by side and outcome",
-            n.carried.clone(),
-        );
-        registry.register(
-            "carried_bytes",
-            "Bytes of proxied connections that have ended, towards the service and back",
-            n.bytes.clone(),
-        );
-        registry.register(
-            "revocations_enforced",
-            "Revocations that the node enforces",
-            n.revocations.clone(),
-        );
-        registry.register(
-            "watch_contact_timestamp_seconds",
-            "Last message of a manager on the watch stream, Unix time",
-            n.watch_contact.clone(),
-        );
-        registry.register(
-            "clock_offset_seconds",
-            "The manager's clock minus this machine's",
-            n.clock_offset.clone(),
-        );
-        registry.register(
-            "revocations_stale",
-            "1 after no contact with a manager for longer than revocation_stale_after",
-            n.revocations_stale.clone(),
-        );
-        registry.register("epoch_generation", "Generation of the current trust", n.epoch_generation.clone());
-        registry.register("epoch_revision", "Revision of the current trust", n.epoch_revision.clone());
-        registry.register(
-            "accept_failures",
-            "Errors of the system when accepting a connection",
-            n.accept_failures.clone(),
-        );
-        registry.register(
-            "plaintext_connections",
-            "Plaintext connections that a permissive listener accepted",
-            n.plaintext.clone(),
-        );
-        registry.register(
-            "silent_connections",
-            "Connections to a listener that ended before the client sent a byte, such as health checks",
-            n.silent.clone(),
-        );
-        registry.register(
-            "plaintext_live",
-            "Open plaintext connections of a permissive listener",
-            n.plaintext_live.clone(),
-        );
-        registry.register(
-            "plaintext_last_timestamp_seconds",
-            "When the last plaintext connection began or ended, Unix time; absent if there was none",
-            n.plaintext_last.clone(),
-        );
-        registry.register(
-            "plaintext_watched_since_timestamp_seconds",
-            "Since when plaintext connections of a permissive listener are recorded, Unix time",
-            n.plaintext_watched.clone(),
-        );
-        registry.register(
-            "expired_admitted",
-            "Connections of peers with an expired certificate, accepted by allow_expired",
-            n.expired.clone(),
-        );
-        registry.register("peer_linked", "1 while the link to a peer is open", n.links.clone());
-        registry.register(
-            "acme_renewal_due_timestamp_seconds",
-            "When a certificate of an ACME CA is renewed, or the next try begins, Unix time",
-            n.acme_due.clone(),
-        );
-        registry.register(
-            "acme_failures",
-            "Tries to get a certificate from an ACME CA that failed",
-            n.acme_failures.clone(),
-        );
+        register!(registry, n, {
+            certificate_not_after as "certificate_not_after_seconds":
+                "Expiry of the node's own certificate, its intermediate CA and its root, Unix time";
+            certificate_not_before as "certificate_not_before_seconds":
+                "Begin of the validity of the node's own certificate, Unix time";
+            handshakes as "handshakes": "TLS handshakes by side and outcome";
+            renewals as "renewals": "Renewals of the node's own certificate";
+            unsaved as "certificate_unsaved":
+                "1 while the node's own certificate is in memory only, because the disk cannot be written";
+            connections_cut as "connections_cut":
+                "Open connections that were terminated, for any reason: trust, time, policy or configuration";
+            connections_live as "connections_live": "Open TLS connections";
+            carried as "connections_carried": "Proxied connections that have ended, by side and outcome";
+            bytes as "carried_bytes": "Bytes of proxied connections that have ended, towards the service and back";
+            revocations as "revocations_enforced": "Revocations that the node enforces";
+            watch_contact as "watch_contact_timestamp_seconds": "Last message of a manager on the watch stream, Unix time";
+            clock_offset as "clock_offset_seconds": "The manager's clock minus this machine's";
+            revocations_stale as "revocations_stale":
+                "1 after no contact with a manager for longer than revocation_stale_after";
+            epoch_generation as "epoch_generation": "Generation of the current trust";
+            epoch_revision as "epoch_revision": "Revision of the current trust";
+            accept_failures as "accept_failures": "Errors of the system when accepting a connection";
+            plaintext as "plaintext_connections": "Plaintext connections that a permissive listener accepted";
+            silent as "silent_connections":
+                "Connections to a listener that ended before the client sent a byte, such as health checks";
+            plaintext_live as "plaintext_live": "Open plaintext connections of a permissive listener";
+            plaintext_last as "plaintext_last_timestamp_seconds":
+                "When the last plaintext connection began or ended, Unix time; absent if there was none";
+            plaintext_watched as "plaintext_watched_since_timestamp_seconds":
+                "Since when plaintext connections of a permissive listener are recorded, Unix time";
+            expired as "expired_admitted": "Connections of peers with an expired certificate, accepted by allow_expired";
+            links as "peer_linked": "1 while the link to a peer is open";
+            acme_due as "acme_renewal_due_timestamp_seconds":
+                "When a certificate of an ACME CA is renewed, or the next try begins, Unix time";
+            acme_failures as "acme_failures": "Tries to get a certificate from an ACME CA that failed";
+        });
         n.durations.register(registry);
         n.side_tasks.register(registry);
         n.sources.register(registry);
-        registry.register("ready", "1 when the node is ready", n.ready.clone());
-        registry.register(
-            "cluster_info",
-            "1, with the cluster's name and the node's identity as labels",
-            n.cluster.clone(),
-        );
+        register!(registry, n, {
+            ready as "ready": "1 when the node is ready";
+            cluster as "cluster_info": "1, with the cluster's name and the node's identity as labels";
+        });
     }
 
     /// Counts one handshake.
@@ -556,12 +498,10 @@ impl Sources {
             "1 while the system reports changes; the source is polled in any case",
             &self.watching,
         );
-        registry.register(
-            "source_generations",
-            "Generations of a source that were accepted after the first",
-            self.taken.clone(),
-        );
-        registry.register("source_refusals", "Reads of a source that failed", self.refused.clone());
+        register!(registry, self, {
+            taken as "source_generations": "Generations of a source that were accepted after the first";
+            refused as "source_refusals": "Reads of a source that failed";
+        });
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_pki::{ErrorCode, UnixTime};
+use certus_runtime::register;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -166,109 +167,52 @@ impl ManagerMetrics {
             }
         }
         let registry = registry.sub_registry_with_prefix("certus_manager");
-        registry.register("certificates_issued", "Certificates issued to nodes", n.issued.clone());
-        registry.register("calls_refused", "Calls refused, by code", n.refused.clone());
-        registry.register("certificates_revoked", "Certificates revoked", n.revoked.clone());
-        registry.register(
-            "nodes_connected",
-            "Nodes that hold a watch stream here",
-            n.nodes_connected.clone(),
-        );
-        registry.register("nodes_overdue", "Nodes that missed their renewal", n.nodes_overdue.clone());
-        registry.register(
-            "nodes_expired",
-            "Overdue nodes whose certificate has expired",
-            n.nodes_expired.clone(),
-        );
-        registry.register(
-            "log_applied_index",
-            "Last entry of the log that is applied",
-            n.log_applied.clone(),
-        );
-        registry.register("tokens_usable", "Tokens that can still enrol a node", n.tokens.clone());
+        register!(registry, n, {
+            issued as "certificates_issued": "Certificates issued to nodes";
+            refused as "calls_refused": "Calls refused, by code";
+            revoked as "certificates_revoked": "Certificates revoked";
+            nodes_connected as "nodes_connected": "Nodes that hold a watch stream here";
+            nodes_overdue as "nodes_overdue": "Nodes that missed their renewal";
+            nodes_expired as "nodes_expired": "Overdue nodes whose certificate has expired";
+            log_applied as "log_applied_index": "Last entry of the log that is applied";
+            tokens as "tokens_usable": "Tokens that can still enrol a node";
+        });
         self.register_log(registry);
         n.outstanding.register(registry);
-        registry.register(
-            "alarms",
-            "Subjects of each active alarm; known to the leader only",
-            n.alarms.clone(),
-        );
-        registry.register("root_offline", "1 while the root's key is offline", n.root_offline.clone());
-        registry.register(
-            "issuing_until_timestamp_seconds",
-            "Until when every manager can issue with the intermediate CAs signed so far",
-            n.issuing_until.clone(),
-        );
-        registry.register(
-            "company_signature_expiry_timestamp_seconds",
-            "Until when chains lead to the external root CA; 0 without one",
-            n.signed_until.clone(),
-        );
-        registry.register(
-            "hardware_failing",
-            "1 while a PKCS#11 token of this manager cannot be used",
-            n.token_fails.clone(),
-        );
-        registry.register(
-            "last_backup_timestamp_seconds",
-            "When the last backup was made, at any manager; 0 if none was recorded",
-            n.last_backup.clone(),
-        );
-        registry.register(
-            "revocation_lists_incomplete",
-            "CAs whose CRL is missing here, or lacks a revocation",
-            n.revocation_lists_incomplete.clone(),
-        );
+        register!(registry, n, {
+            alarms as "alarms": "Subjects of each active alarm; known to the leader only";
+            root_offline as "root_offline": "1 while the root's key is offline";
+            issuing_until as "issuing_until_timestamp_seconds":
+                "Until when every manager can issue with the intermediate CAs signed so far";
+            signed_until as "company_signature_expiry_timestamp_seconds":
+                "Until when chains lead to the external root CA; 0 without one";
+            token_fails as "hardware_failing": "1 while a PKCS#11 token of this manager cannot be used";
+            last_backup as "last_backup_timestamp_seconds":
+                "When the last backup was made, at any manager; 0 if none was recorded";
+            revocation_lists_incomplete as "revocation_lists_incomplete":
+                "CAs whose CRL is missing here, or lacks a revocation";
+        });
     }
 
     fn register_log(&self, registry: &mut Registry) {
         let n = &*self.0;
-        registry.register("log_last_index", "Last entry of the log that is written here", n.log_last.clone());
-        registry.register("leading", "1 while this manager leads with a quorum", n.leading.clone());
-        registry.register(
-            "leader_known",
-            "1 while this manager knows a leader that has a quorum",
-            n.leader_known.clone(),
-        );
-        registry.register("voter", "1 if this manager votes", n.voter.clone());
-        registry.register("voters", "Managers that vote", n.voters.clone());
-        registry.register(
-            "voters_away",
-            "Voters that do not answer; known to the leader, or to all managers while there is none",
-            n.voters_away.clone(),
-        );
-        registry.register(
-            "addresses_unresolved",
-            "Addresses of managers that do not resolve on this machine",
-            n.unresolved.clone(),
-        );
-        registry.register("term", "Raft's term: grows with each election", n.term.clone());
-        registry.register(
-            "member_behind_entries",
-            "Log entries that a manager lacks; known to the leader only",
-            n.behind.clone(),
-        );
-        registry.register(
-            "clock_offset_seconds",
-            "Another manager's clock minus this one's, by its answers",
-            n.clock_offset.clone(),
-        );
-        registry.register(
-            "commit_duration_seconds",
-            "From a command's proposal here until it was committed and applied here",
-            n.commits.clone(),
-        );
-        registry.register(
-            "proposals_forwarded",
-            "Commands forwarded to the leader, by outcome",
-            n.forwarded.clone(),
-        );
-        registry.register(
-            "snapshots",
-            "Snapshots sent to managers and received from them",
-            n.snapshots.clone(),
-        );
-        registry.register("store_bytes", "Size of the manager's files on disk", n.store.clone());
+        register!(registry, n, {
+            log_last as "log_last_index": "Last entry of the log that is written here";
+            leading as "leading": "1 while this manager leads with a quorum";
+            leader_known as "leader_known": "1 while this manager knows a leader that has a quorum";
+            voter as "voter": "1 if this manager votes";
+            voters as "voters": "Managers that vote";
+            voters_away as "voters_away":
+                "Voters that do not answer; known to the leader, or to all managers while there is none";
+            unresolved as "addresses_unresolved": "Addresses of managers that do not resolve on this machine";
+            term as "term": "Raft's term: grows with each election";
+            behind as "member_behind_entries": "Log entries that a manager lacks; known to the leader only";
+            clock_offset as "clock_offset_seconds": "Another manager's clock minus this one's, by its answers";
+            commits as "commit_duration_seconds": "From a command's proposal here until it was committed and applied here";
+            forwarded as "proposals_forwarded": "Commands forwarded to the leader, by outcome";
+            snapshots as "snapshots": "Snapshots sent to managers and received from them";
+            store as "store_bytes": "Size of the manager's files on disk";
+        });
     }
 
     /// Sets the state of this manager in Raft.

@@ -39,7 +39,6 @@ pub enum Malformed {
     /// The value has another version.
     #[error("expected version {expected} of kind {kind}, found {actual}")]
     Version {
-        /// The kind.
         kind: u8,
         /// The expected version.
         expected: u8,
@@ -48,30 +47,18 @@ pub enum Malformed {
     },
     /// An unknown tag of an enum.
     #[error("{actual} is not a {what}")]
-    UnknownTag {
-        /// The enum.
-        what: &'static str,
-        /// The tag.
-        actual: u8,
-    },
+    UnknownTag { what: &'static str, actual: u8 },
     /// A length above its limit.
     #[error("the length of {what} is {actual}, at most {max} is allowed")]
     TooLong {
-        /// The field.
         what: &'static str,
-        /// The limit.
         max: usize,
         /// The actual length.
         actual: usize,
     },
     /// A value that is invalid for its type.
     #[error("not a {what}: {why}")]
-    Value {
-        /// The type.
-        what: &'static str,
-        /// The reason.
-        why: String,
-    },
+    Value { what: &'static str, why: String },
 }
 
 /// A complete value, prefixed by its kind and version. `#[record(…)]` derives it.

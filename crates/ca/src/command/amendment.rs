@@ -15,12 +15,12 @@ use super::life_cycle::LifeCycleCommand;
 /// A change of some fields of a record. A field that is `None` keeps its value.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[repr(u8)]
+#[expect(missing_docs, reason = "the names of most fields say all")]
 pub enum Amendment {
     /// Changes these settings of the cluster, all or none.
     Settings(Vec<Setting>) = 2,
     /// Changes the terms and the names of a token of either kind.
     Terms {
-        /// The token.
         token: TokenId,
         /// See [`Terms::leaf_lifetime`](certus_subjects::tokens::Terms::leaf_lifetime).
         leaf_lifetime: Option<Option<Lifetime>>,
@@ -36,7 +36,6 @@ pub enum Amendment {
     /// Replaces an admission rule by one that its author has derived from it. The parts of a rule depend on each other,
     /// so this is refused if the rule was changed or suspended since.
     Rule {
-        /// The new rule.
         rule: Box<AdmissionRule>,
         /// The version that the author has read.
         version: u64,

@@ -12,6 +12,7 @@ use certus_subjects::tokens::{CreateServiceToken, TokenOptions};
 /// [`Services`](certus_pki::Feature::Services).
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[repr(u8)]
+#[expect(missing_docs, reason = "the names of most fields say all")]
 pub enum ServiceCommand {
     /// Creates a token for ACME accounts.
     CreateToken(CreateServiceToken) = 1,
@@ -19,23 +20,19 @@ pub enum ServiceCommand {
     CreateTokenWith {
         /// The properties that every token has.
         create: CreateServiceToken,
-        /// The options.
         options: TokenOptions,
         /// True if the token does not expire. Its `ttl` is ignored then.
         until_revoked: bool,
     } = 12,
-    /// Adds a manager's issuer for services, or replaces its certificate after the root was replaced.
+    /// Adds a manager's issuer for services, or replaces its certificate after the root was replaced. By a manager.
     AddIssuer {
         /// The issuer's certificate, signed by the root that signs now.
         der: Vec<u8>,
-        /// The manager.
         by: SpiffeId,
     } = 2,
     /// Creates an account. Has no effect if an account with this key exists.
     CreateAccount {
-        /// The token that admits it.
         token: TokenId,
-        /// The account's key, which has signed the request.
         public_key: PublicKey,
         /// The account's contact URLs.
         contacts: Vec<String>,
@@ -44,22 +41,17 @@ pub enum ServiceCommand {
     } = 3,
     /// Changes an account.
     ChangeAccount {
-        /// The account.
         account: AccountId,
-        /// The change.
         change: AccountChange,
         /// The manager that has checked the request, or an operator.
         by: SpiffeId,
     } = 4,
     /// Records the outcome of a validation: whether an account controls a name.
     RecordProof {
-        /// The account.
         account: AccountId,
         /// The order for which the name was validated.
         order: OrderId,
-        /// The name.
         name: San,
-        /// The outcome.
         outcome: ProofOutcome,
         /// The manager that validated the name.
         by: SpiffeId,
@@ -67,36 +59,24 @@ pub enum ServiceCommand {
     /// Records the outcome of an authorization, and with it whether the account controls the name. With the feature
     /// `life-cycle` this replaces [`RecordProof`](Self::RecordProof).
     RecordAuthorization {
-        /// The authorization.
         id: AuthorizationId,
-        /// The outcome.
         outcome: AuthorizationOutcome,
         /// The manager that has checked the request.
         by: SpiffeId,
     } = 9,
     /// Records the certificate of a service.
     Issue {
-        /// The request.
         request: ServiceRequest,
-        /// The time at which the certificate was planned.
         planned_at: UnixTime,
         /// The signed certificate.
         der: Vec<u8>,
-        /// The manager that has signed it.
         by: SpiffeId,
     } = 6,
     /// Asks the holder of a certificate to renew it now.
-    RequestRenewal {
-        /// The certificate.
-        cert: CertId,
-        /// The requesting identity.
-        by: SpiffeId,
-    } = 7,
+    RequestRenewal { cert: CertId, by: SpiffeId } = 7,
     /// Revokes a certificate at the request of its holder.
     Revoke {
-        /// The certificate.
         cert: CertId,
-        /// The reason.
         reason: Reason,
         /// The account that requests it; `None` if the certificate's own key does.
         account: Option<AccountId>,
@@ -105,27 +85,22 @@ pub enum ServiceCommand {
     } = 8,
     /// Adds rules for a workload, and confirms those of them that are suspended.
     AllowWorkload {
-        /// The workload.
         workload: NodeId,
         /// The patterns of the workers' ids.
         nodes: Vec<String>,
-        /// The operator.
         by: SpiffeId,
     } = 10,
-    /// Confirms the suspended rules of all workloads that were allowed before a time.
+    /// Confirms the suspended rules of all workloads that were allowed before a time. By an admin.
     ConfirmRules {
         /// The earliest time of the intrusion.
         unchanged_since: UnixTime,
-        /// The admin.
         by: SpiffeId,
     } = 13,
     /// Removes rules of a workload, and revokes its certificates on the workers that no rule is left for.
     ForbidWorkload {
-        /// The workload.
         workload: NodeId,
         /// The patterns of these rules; empty for all.
         nodes: Vec<String>,
-        /// The operator.
         by: SpiffeId,
     } = 11,
 }

@@ -11,6 +11,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use super::{Metrics, NameLabel};
+use crate::register;
 
 /// A task whose failure stops no connection.
 #[doc(hidden)]
@@ -65,37 +66,18 @@ impl SideTasks {
         {
             let _ = self.failing.get_or_create(&task.label());
         }
-        registry.register(
-            "task_failing",
-            "1 while a task cannot write its output, its command fails, or a reload is refused",
-            self.failing.clone(),
-        );
-        registry.register(
-            "program_failing",
-            "1 while an application or workload does not get or does not use its current certificate",
-            self.program_failing.clone(),
-        );
-        registry.register(
-            "program_expiry_timestamp_seconds",
-            "When the certificate that an application or workload uses expires, Unix time",
-            self.program_expiry.clone(),
-        );
-        registry.register("sds_rejected", "Secrets that Envoy has rejected", self.sds_rejected.clone());
-        registry.register(
-            "ct_unknown_certificates",
-            "Public certificates for watched names that somebody else got",
-            self.ct_unknown.clone(),
-        );
-        registry.register(
-            "ct_found_timestamp_seconds",
-            "When the last such certificate was found, Unix time; 0 if none was",
-            self.ct_found.clone(),
-        );
-        registry.register(
-            "ct_checked_timestamp_seconds",
-            "When Certificate Transparency was searched for a name, Unix time; 0 if it never was",
-            self.ct_checked.clone(),
-        );
+        register!(registry, self, {
+            failing as "task_failing": "1 while a task cannot write its output, its command fails, or a reload is refused";
+            program_failing as "program_failing":
+                "1 while an application or workload does not get or does not use its current certificate";
+            program_expiry as "program_expiry_timestamp_seconds":
+                "When the certificate that an application or workload uses expires, Unix time";
+            sds_rejected as "sds_rejected": "Secrets that Envoy has rejected";
+            ct_unknown as "ct_unknown_certificates": "Public certificates for watched names that somebody else got";
+            ct_found as "ct_found_timestamp_seconds": "When the last such certificate was found, Unix time; 0 if none was";
+            ct_checked as "ct_checked_timestamp_seconds":
+                "When Certificate Transparency was searched for a name, Unix time; 0 if it never was";
+        });
     }
 }
 

@@ -11,13 +11,10 @@ use crate::format::Persist;
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x46, fixed(expires_at))]
 pub struct AuthorizationId {
-    /// The account.
     pub account: AccountId,
-    /// The order.
     pub order: OrderId,
     /// The time at which the order expires.
     pub expires_at: UnixTime,
-    /// The name.
     pub name: San,
 }
 

@@ -28,7 +28,6 @@ pub enum ServiceDecision {
     Existing {
         /// The certificate's issuer and serial.
         cert: CertId,
-        /// The certificate.
         der: Vec<u8>,
     },
 }

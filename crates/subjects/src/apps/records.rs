@@ -58,15 +58,12 @@ impl Persist for OrderId {
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x42, events(created_at, deactivated_at, day_from))]
 pub struct ServiceAccount {
-    /// The account's id.
     pub id: AccountId,
     /// The key that signs its requests.
     pub public_key: PublicKey,
     /// The account's contact URLs.
     pub contacts: Vec<String>,
-    /// The time at which the account was created.
     pub created_at: UnixTime,
-    /// The time at which the account was deactivated.
     pub deactivated_at: Option<UnixTime>,
     /// The start of the day for [`day_count`](ServiceAccount::day_count).
     pub day_from: UnixTime,
@@ -78,7 +75,6 @@ pub struct ServiceAccount {
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x43, events(valid_until, failures))]
 pub struct NameProof {
-    /// The account.
     pub account: AccountId,
     /// The name; a wildcard is validated separately from its domain.
     pub name: San,
@@ -140,7 +136,6 @@ impl ServiceProfile {
 pub enum ServiceHolder {
     /// An ACME account, which ordered it.
     Account {
-        /// The account.
         account: AccountId,
         /// The order.
         order: OrderId,
@@ -156,14 +151,12 @@ pub enum ServiceHolder {
     },
     /// A program on the machine of a worker, which keeps its files.
     Program {
-        /// The worker.
         node: SpiffeId,
         /// The worker's name for the entry: its directory.
         entry: String,
     },
     /// A workload on the machine of a worker, which serves it the Workload API.
     Workload {
-        /// The worker.
         node: SpiffeId,
         /// The last part of the workload's SPIFFE ID.
         workload: NodeId,
@@ -294,9 +287,7 @@ impl ServiceHolder {
 pub struct ServiceCert {
     /// The certificate's issuer and serial.
     pub cert: CertId,
-    /// The certificate's holder.
     pub holder: ServiceHolder,
-    /// The certificate's names.
     pub names: Vec<San>,
     /// The certificate.
     pub der: Vec<u8>,
@@ -310,7 +301,6 @@ pub struct ServiceCert {
     pub renew_by: UnixTime,
     /// The time at which an operator requested its renewal.
     pub renewal_requested_at: Option<UnixTime>,
-    /// The certificate that replaced it.
     pub replaced_by: Option<CertId>,
     /// The time and reason of the certificate's revocation.
     pub revoked: Option<(UnixTime, Reason)>,
@@ -350,17 +340,13 @@ impl ServiceCert {
 /// The request for a service's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct ServiceRequest {
-    /// The holder of the certificate.
     pub holder: ServiceHolder,
-    /// The certificate's names.
     pub names: Vec<San>,
-    /// The certificate's profile.
     pub profile: ServiceProfile,
     /// The certificate's public key, with proof of possession.
     pub public_key: PublicKey,
     /// The time at which the certificate is to expire; `None` for the longest lifetime.
     pub not_after: Option<UnixTime>,
-    /// The certificate that it replaces.
     pub replaces: Option<CertId>,
 }
 

@@ -37,39 +37,25 @@ pub struct AuditRecord {
 #[repr(u8)]
 pub enum Event {
     /// The cluster was initialised.
-    Initialised {
-        /// The cluster's name.
-        cluster: ClusterName,
-        /// The key of the cluster's root.
-        root: Sha256,
-    } = 1,
+    Initialised { cluster: ClusterName, root: Sha256 } = 1,
     /// A token was created.
     TokenCreated {
-        /// The token.
         token: TokenId,
-        /// The role that the token admits.
         role: Role,
         /// The only id that the token admits.
         id: Option<NodeId>,
         /// The grant of its clients.
         grant: Grant,
-        /// The number of uses that the token allows.
         uses: u32,
     } = 2,
     /// A token was revoked.
-    TokenRevoked {
-        /// The token.
-        token: TokenId,
-    } = 3,
+    TokenRevoked { token: TokenId } = 3,
     /// A node joined.
     Joined {
-        /// The node.
         node: SpiffeId,
         /// The token the node used.
         token: TokenId,
-        /// The node's certificate.
         cert: CertId,
-        /// The number of revoked certificates of the replaced node.
         replaced: u32,
     } = 4,
     /// A node renewed.
@@ -80,39 +66,21 @@ pub enum Event {
         cert: Option<CertId>,
     } = 5,
     /// A node was revoked.
-    NodeRevoked {
-        /// The node.
-        node: SpiffeId,
-        /// The reason.
-        reason: Reason,
-    } = 6,
+    NodeRevoked { node: SpiffeId, reason: Reason } = 6,
     /// A certificate was revoked.
-    CertRevoked {
-        /// The certificate.
-        cert: CertId,
-        /// The reason.
-        reason: Reason,
-    } = 7,
+    CertRevoked { cert: CertId, reason: Reason } = 7,
     /// A manager got its member number and its issuer.
     ManagerRegistered {
-        /// The node.
         node: SpiffeId,
         /// The manager's member number; zero if it was refused.
         member: u64,
     } = 10,
     /// A manager set its address.
-    ManagerAddressSet {
-        /// The manager.
-        node: SpiffeId,
-    } = 11,
+    ManagerAddressSet { node: SpiffeId } = 11,
     /// A learner is to become a voter.
-    ManagerPromoted {
-        /// The manager.
-        node: SpiffeId,
-    } = 12,
+    ManagerPromoted { node: SpiffeId } = 12,
     /// A manager was removed.
     ManagerRemoved {
-        /// The manager.
         node: SpiffeId,
         /// True if the manager's keys may have leaked.
         compromised: bool,
@@ -123,27 +91,16 @@ pub enum Event {
         member: u64,
     } = 14,
     /// A node got a directive.
-    Directed {
-        /// The node.
-        node: SpiffeId,
-        /// The directive.
-        directive: Directive,
-    } = 8,
+    Directed { node: SpiffeId, directive: Directive } = 8,
     /// An issuer was added.
     IssuerAdded {
         /// SHA-256 of its certificate.
         fingerprint: Sha256,
     } = 9,
     /// The root's key was taken offline.
-    RootTakenOffline {
-        /// The root's key.
-        root: Sha256,
-    } = 30,
+    RootTakenOffline { root: Sha256 } = 30,
     /// The root's key was brought back.
-    RootBroughtOnline {
-        /// The root's key.
-        root: Sha256,
-    } = 31,
+    RootBroughtOnline { root: Sha256 } = 31,
     /// A new root signs.
     RootReplaced {
         /// The former root's key.
@@ -165,14 +122,12 @@ pub enum Event {
     } = 42,
     /// Certificates of a CA outside the cluster are accepted.
     CaAdopted {
-        /// The adopted CA's root's key.
         root: Sha256,
         /// The number of its certificates on record.
         certs: u64,
     } = 45,
     /// The cluster publishes the CRL of an adopted CA.
     AdoptedListPublished {
-        /// The CA's key.
         ca: Sha256,
         /// True if the cluster has that key.
         has_key: bool,
@@ -186,18 +141,12 @@ pub enum Event {
     RenewedAfterExpiry {
         /// The expired certificate.
         from: CertId,
-        /// The new certificate.
         cert: CertId,
         /// The time at which the old certificate expired.
         expired_at: UnixTime,
     } = 47,
     /// The cluster's policy was changed.
-    PolicyChanged {
-        /// See [`Policy::recover_within`].
-        recover_within: Lifetime,
-        /// See [`Policy::forget_after`].
-        forget_after: Option<Lifetime>,
-    } = 48,
+    PolicyChanged { recover_within: Lifetime, forget_after: Option<Lifetime> } = 48,
     /// The cluster's policy was changed, since the feature `safe-defaults`.
     PolicySet(Vec<Setting>) = 55,
     /// The cluster publishes its revocation lists elsewhere.
@@ -206,12 +155,7 @@ pub enum Event {
         url: Option<PublicUrl>,
     } = 54,
     /// An operator's grant was changed.
-    GrantChanged {
-        /// The operator.
-        node: SpiffeId,
-        /// The operator's new grant.
-        grant: Grant,
-    } = 49,
+    GrantChanged { node: SpiffeId, grant: Grant } = 49,
     /// The cluster was restored from a backup.
     Restored {
         /// The time at which the backup was made.
@@ -220,7 +164,6 @@ pub enum Event {
         from: Epoch,
         /// The first epoch afterwards.
         to: Epoch,
-        /// The number of revoked tokens.
         tokens: u64,
     } = 50,
     /// The cluster was recovered from one manager.
@@ -231,10 +174,7 @@ pub enum Event {
         to: Epoch,
     } = 51,
     /// A feature is in use from now on.
-    FeatureUsed {
-        /// The feature's name.
-        feature: String,
-    } = 60,
+    FeatureUsed { feature: String } = 60,
     /// A single manager was started.
     Resumed {
         /// The manager's last epoch.
@@ -244,11 +184,9 @@ pub enum Event {
     } = 53,
     /// An unknown certificate was revoked.
     UnrecordedRevoked {
-        /// The certificate.
         cert: CertId,
         /// The node that the certificate claimed to belong to.
         node: SpiffeId,
-        /// The reason.
         reason: Reason,
     } = 52,
     /// A change concerning services.

@@ -24,28 +24,20 @@ pub enum LifeCycleEvent {
     } = 100,
     /// An admin has ended a step of the checklist.
     StepEnded {
-        /// The step's name.
         name: String,
         /// True if it was not done.
         is_skipped: bool,
     } = 101,
     /// A node has returned a withdrawal that a restore had lost.
-    WithdrawalRecovered {
-        /// The entry.
-        entry: Box<JournalEntry>,
-        /// The node.
-        reporter: SpiffeId,
-    } = 90,
+    WithdrawalRecovered { entry: Box<JournalEntry>, reporter: SpiffeId } = 90,
     /// A node has returned its journal, or receipts.
     WitnessRecorded {
-        /// The node.
         node: Option<SpiffeId>,
         /// The number of its certificates that are not on record.
         receipts: u64,
     } = 91,
     /// A worker has reported withdrawals that are in no journal.
     ReportRecorded {
-        /// The worker.
         node: SpiffeId,
         /// Their number.
         withdrawals: u64,
@@ -69,19 +61,9 @@ pub enum LifeCycleEvent {
         except: Option<SpiffeId>,
     } = 94,
     /// An admin from before a restore was confirmed.
-    AdminConfirmed {
-        /// That admin.
-        node: SpiffeId,
-    } = 95,
+    AdminConfirmed { node: SpiffeId } = 95,
     /// A company's certificate for a root was recorded.
-    RootSigned {
-        /// The root.
-        root: Sha256,
-        /// The certificate's issuer.
-        signer: String,
-        /// The certificate's serial.
-        serial: Option<Serial>,
-    } = 50,
+    RootSigned { root: Sha256, signer: String, serial: Option<Serial> } = 50,
     /// The cluster no longer presents a company's certificate.
     RootSignatureRemoved = 51,
     /// A company's signature has expired, or is valid again.
@@ -92,32 +74,19 @@ pub enum LifeCycleEvent {
         place: RootPlace,
     } = 52,
     /// A manager gave the others the key of an issuer for services.
-    IssuerKeyShared {
-        /// The issuer's public key.
-        issuer: Sha256,
-    } = 121,
+    IssuerKeyShared { issuer: Sha256 } = 121,
     /// A manager gave up one of its issuers.
-    IssuerAbandoned {
-        /// The issuer's key.
-        issuer: Sha256,
-    } = 53,
+    IssuerAbandoned { issuer: Sha256 } = 53,
     /// A new root began or ceased to wait for other programs to load its CRL.
     RootHeld {
-        /// The root's key.
         root: Sha256,
         /// False at the end of the wait.
         is_held: bool,
     } = 70,
     /// The programs of some workers have followed to a new root.
-    RootFollowed {
-        /// The root's key.
-        root: Sha256,
-        /// The number of workers.
-        workers: u64,
-    } = 71,
+    RootFollowed { root: Sha256, workers: u64 } = 71,
     /// An issuer is no longer trusted.
     IssuerEnded {
-        /// The issuer's key.
         issuer: Sha256,
         /// True if that key may have leaked. False if the issuer has retired.
         distrusted: bool,
@@ -135,39 +104,18 @@ pub enum LifeCycleEvent {
         unchanged_since: Option<UnixTime>,
     } = 3,
     /// A node was forgotten.
-    Forgotten {
-        /// The node.
-        node: SpiffeId,
-    } = 4,
+    Forgotten { node: SpiffeId } = 4,
     /// The terms of a token were changed.
-    TermsChanged {
-        /// The token.
-        token: TokenId,
-        /// The token's terms.
-        terms: Terms,
-        /// The token's names.
-        names: Vec<San>,
-    } = 5,
+    TermsChanged { token: TokenId, terms: Terms, names: Vec<San> } = 5,
     /// The terms of a token for services were changed, which had or has IP ranges.
-    TermsAndRangesChanged {
-        /// The token.
-        token: TokenId,
-        /// The token's terms.
-        terms: Terms,
-        /// The token's names.
-        names: Vec<San>,
-        /// The token's ranges.
-        ranges: Vec<IpRange>,
-    } = 10,
+    TermsAndRangesChanged { token: TokenId, terms: Terms, names: Vec<San>, ranges: Vec<IpRange> } = 10,
     /// The cluster's settings were changed.
     SettingsChanged {
         /// The lifetime of nodes' and services' certificates.
         leaf_lifetime: Lifetime,
         /// The lifetime of new issuers.
         issuer_lifetime: Lifetime,
-        /// See [`LifeCycleState::operator_lifetime`].
         operator_lifetime: Option<Lifetime>,
-        /// See [`LifeCycleState::key_type`].
         key_type: Option<KeyType>,
     } = 6,
     /// The form of the nodes' subjects was set.
@@ -176,19 +124,9 @@ pub enum LifeCycleEvent {
         has_role: bool,
     } = 12,
     /// Several holders were revoked.
-    AllRevoked {
-        /// The holders.
-        selection: Selection,
-        /// The reason.
-        reason: Reason,
-        /// The number of revoked certificates.
-        certs: u64,
-    } = 7,
+    AllRevoked { selection: Selection, reason: Reason, certs: u64 } = 7,
     /// Several holders were asked to renew.
-    AllAskedToRenew {
-        /// The holders.
-        selection: Selection,
-    } = 8,
+    AllAskedToRenew { selection: Selection } = 8,
     /// A certificate from after the restored backup was recorded.
     ChainRecorded {
         /// The certificate's identity, or its first name.
@@ -204,12 +142,10 @@ pub enum LifeCycleEvent {
         subject: String,
         /// The certificate's serial; `None` if it is malformed.
         serial: Option<Serial>,
-        /// The reason.
         reason: Reason,
     } = 31,
     /// An admin confirmed the trust data that nodes have retained across a restore.
     KeptConfirmed {
-        /// The revoked certificates.
         revocations: Vec<Serial>,
         /// The distrusted issuers.
         issuers: Vec<Sha256>,
@@ -217,35 +153,21 @@ pub enum LifeCycleEvent {
     /// A backup was made.
     BackupMade = 33,
     /// A call was refused before it became a command.
-    CallRefused {
-        /// The call's name.
-        call: String,
-        /// The reason.
-        why: String,
-    } = 20,
+    CallRefused { call: String, why: String } = 20,
     /// An operator refused a request for approval.
-    ApprovalRefused {
-        /// The requested identity.
-        node: SpiffeId,
-        /// The public key of the request.
-        key: Sha256,
-    } = 21,
+    ApprovalRefused { node: SpiffeId, key: Sha256 } = 21,
     /// A token was created that gives names or replaces a node. [`Event::TokenCreated`](super::Event::TokenCreated) has
     /// no place for either.
     TokenCreated {
-        /// The token's id.
         token: TokenId,
-        /// The role that the token admits.
         role: Role,
         /// The only id that the token admits.
         id: Option<NodeId>,
-        /// The grant that the token gives.
         grant: Grant,
         /// The number of nodes that the token admits.
         uses: u32,
         /// True if the token replaces the node with that id.
         replace: bool,
-        /// The names that the token gives.
         names: Vec<San>,
     } = 22,
     /// The rotation of the root will finish as soon as no certificate needs the former root.
@@ -259,13 +181,9 @@ pub enum LifeCycleEvent {
         is_set: bool,
     } = 11,
     /// An admission rule was added or replaced.
-    RuleSet {
-        /// The rule.
-        rule: AdmissionRule,
-    } = 40,
+    RuleSet { rule: AdmissionRule } = 40,
     /// An admission rule was removed.
     RuleRemoved {
-        /// The rule.
         name: NodeId,
         /// True if the nodes that it had admitted were revoked.
         revoke: bool,
@@ -277,11 +195,9 @@ pub enum LifeCycleEvent {
     } = 42,
     /// A node got a certificate by a rule.
     AdmittedByRule {
-        /// The node.
         node: SpiffeId,
         /// The rule; `None` for a service account in a manager's options.
         rule: Option<NodeId>,
-        /// The subject of the token.
         subject: TokenSubject,
         /// The certificate; `None` if it was refused.
         serial: Option<Serial>,
@@ -290,44 +206,21 @@ pub enum LifeCycleEvent {
     } = 43,
     /// A party was blocked by name.
     Blocked {
-        /// The party.
         target: BlockTarget,
-        /// The reason.
         reason: Reason,
         /// The operator's explanation.
         message: String,
     } = 80,
     /// A block has ended: by a command, or by a join with the requester's token.
-    BlockEnded {
-        /// The block.
-        block: Block,
-    } = 81,
+    BlockEnded { block: Block } = 81,
     /// The end of a block was refused.
-    UnblockRequested {
-        /// The party.
-        target: BlockTarget,
-    } = 84,
+    UnblockRequested { target: BlockTarget } = 84,
     /// A new token lets a subject take its id by a rule.
-    HandOverAllowed {
-        /// The token.
-        token: TokenId,
-        /// The subject.
-        subject: TokenSubject,
-    } = 44,
+    HandOverAllowed { token: TokenId, subject: TokenSubject } = 44,
     /// A subject has taken an id by such a token. The record names the token's creator.
-    HandedOver {
-        /// The id.
-        node: SpiffeId,
-        /// The subject.
-        subject: TokenSubject,
-    } = 45,
+    HandedOver { node: SpiffeId, subject: TokenSubject } = 45,
     /// The token of a subject had new e-mail addresses.
-    AddressesRecorded {
-        /// The subject.
-        subject: TokenSubject,
-        /// The addresses in the token.
-        addresses: Vec<String>,
-    } = 82,
+    AddressesRecorded { subject: TokenSubject, addresses: Vec<String> } = 82,
     /// A login has shown which user names its client gets.
     NameSourceRecorded {
         /// The client and the claims.

@@ -12,7 +12,6 @@ use crate::tokens::TokenOptions;
 pub enum ServiceEvent {
     /// A token was created.
     TokenCreated {
-        /// The token.
         token: TokenId,
         /// The names that its accounts may have.
         names: Vec<San>,
@@ -21,13 +20,11 @@ pub enum ServiceEvent {
     } = 1,
     /// A token was created with options, or without an expiry.
     TokenCreatedWith {
-        /// The token.
         token: TokenId,
         /// The names that its accounts may have, beside its ranges.
         names: Vec<San>,
         /// True if the names need no validation.
         proven: bool,
-        /// The token's options.
         options: TokenOptions,
         /// True if the token does not expire.
         until_revoked: bool,
@@ -45,71 +42,45 @@ pub enum ServiceEvent {
         account: Option<AccountId>,
     } = 3,
     /// The key or the contacts of an account were changed.
-    AccountChanged {
-        /// The account.
-        account: AccountId,
-    } = 4,
+    AccountChanged { account: AccountId } = 4,
     /// An account was deactivated.
-    AccountDeactivated {
-        /// The account.
-        account: AccountId,
-    } = 5,
+    AccountDeactivated { account: AccountId } = 5,
     /// The validation of a name succeeded or failed.
     NameChecked {
-        /// The account.
         account: AccountId,
-        /// The name.
         name: San,
         /// True if the validation succeeded.
         proven: bool,
     } = 6,
     /// An authorization got its outcome. With the feature `life-cycle` this replaces [`NameChecked`](Self::NameChecked).
-    AuthorizationDecided {
-        /// The account.
-        account: AccountId,
-        /// The name.
-        name: San,
-        /// The outcome.
-        outcome: AuthorizationOutcome,
-    } = 10,
+    AuthorizationDecided { account: AccountId, name: San, outcome: AuthorizationOutcome } = 10,
     /// A certificate was issued.
     CertIssued {
         /// The certificate's holder.
         holder: ServiceHolder,
-        /// The certificate's first name.
         name: Option<San>,
         /// The certificate; `None` if it was refused.
         cert: Option<CertId>,
     } = 7,
     /// The holder of a certificate is asked to renew it.
-    RenewalRequested {
-        /// The certificate.
-        cert: CertId,
-    } = 8,
+    RenewalRequested { cert: CertId } = 8,
     /// A certificate was revoked over ACME.
     CertRevoked {
-        /// The certificate.
         cert: CertId,
         /// The account that requested it; `None` if the certificate's own key did.
         account: Option<AccountId>,
-        /// The reason.
         reason: Reason,
     } = 9,
     /// A workload was allowed on workers.
     WorkloadAllowed {
-        /// The workload.
         workload: NodeId,
         /// The patterns of the workers' ids.
         nodes: Vec<String>,
     } = 11,
     /// The suspended rules from before a time were confirmed.
-    RulesConfirmed {
-        /// That time.
-        unchanged_since: UnixTime,
-    } = 14,
+    RulesConfirmed { unchanged_since: UnixTime } = 14,
     /// Rules of a workload were removed.
     WorkloadForbidden {
-        /// The workload.
         workload: NodeId,
         /// The patterns of these rules; empty for all.
         nodes: Vec<String>,

@@ -71,7 +71,6 @@ impl FeaturesInUse {
 /// The cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterState {
-    /// The cluster's name.
     pub name: ClusterName,
     /// The lifetimes of its certificates.
     pub settings: Settings,

@@ -19,44 +19,25 @@ use crate::format::Persist;
 pub enum Refusal {
     /// The token does not exist.
     #[error("the cluster has no token {token}")]
-    UnknownToken {
-        /// The token's public id.
-        token: TokenId,
-    } = 1,
+    UnknownToken { token: TokenId } = 1,
     /// The token has expired.
     #[error("the token expired {}", .expired_at.relative_to(*.now))]
     TokenExpired {
         /// The current time.
         now: UnixTime,
-        /// The time at which the token was created.
         created_at: UnixTime,
-        /// The time at which the token expired.
         expired_at: UnixTime,
         /// The token's creator.
         by: SpiffeId,
-        /// The requested role.
         role: Role,
-        /// The requested id.
         id: NodeId,
     } = 2,
     /// The token has no uses left.
     #[error("the token was already used {}", times(*.uses))]
-    TokenUsedUp {
-        /// The number of its uses.
-        uses: u32,
-        /// The requested role.
-        role: Role,
-        /// The requested id.
-        id: NodeId,
-    } = 3,
+    TokenUsedUp { uses: u32, role: Role, id: NodeId } = 3,
     /// The token was revoked.
     #[error("the token was revoked")]
-    TokenRevoked {
-        /// The token.
-        token: TokenId,
-        /// The time of the revocation.
-        at: UnixTime,
-    } = 4,
+    TokenRevoked { token: TokenId, at: UnixTime } = 4,
     /// The token is for another role.
     #[error("the token is for a {expected}, not a {actual}")]
     TokenWrongRole {
@@ -76,7 +57,6 @@ pub enum Refusal {
     /// A node with this id and another key exists.
     #[error("the id {} belongs to another key", .node.id)]
     IdInUse {
-        /// The node.
         node: SpiffeId,
         /// The time at which the node joined.
         since: UnixTime,
@@ -88,32 +68,16 @@ pub enum Refusal {
     NotInitialised = 8,
     /// The cluster is already initialised.
     #[error("the cluster {cluster} is already initialised")]
-    AlreadyInitialised {
-        /// The cluster's name.
-        cluster: ClusterName,
-        /// The time at which the cluster was initialised.
-        at: UnixTime,
-    } = 9,
+    AlreadyInitialised { cluster: ClusterName, at: UnixTime } = 9,
     /// The node does not exist.
     #[error("the cluster has no node {node}")]
-    UnknownNode {
-        /// The requested node.
-        node: SpiffeId,
-    } = 10,
+    UnknownNode { node: SpiffeId } = 10,
     /// The certificate does not exist.
     #[error("the cluster has issued no certificate {}", .cert.serial)]
-    UnknownCertificate {
-        /// The requested certificate.
-        cert: CertId,
-    } = 11,
+    UnknownCertificate { cert: CertId } = 11,
     /// The node must not renew.
     #[error("{node} may not renew: {why}")]
-    RenewalRefused {
-        /// The node.
-        node: SpiffeId,
-        /// The reason.
-        why: RenewalDenied,
-    } = 12,
+    RenewalRefused { node: SpiffeId, why: RenewalDenied } = 12,
     /// The issuers' lifetime is too short for that of the leaf certificates.
     #[error(
         "an intermediate CA must live {ISSUER_OVER_LEAF} times as long as the certificates that it signs"
@@ -127,7 +91,6 @@ pub enum Refusal {
     /// The certificate would outlive its signer.
     #[error("the {signer} expires before the certificate that it signs")]
     SignerExpiresFirst {
-        /// The kind of CA.
         signer: String,
         /// The end of the validity period.
         signer_ends: UnixTime,
@@ -159,79 +122,46 @@ pub enum Refusal {
     /// The plan is too old or too new.
     #[error("the certificate was planned too long before or after its log entry")]
     StalePlan {
-        /// The time of the plan.
         planned_at: UnixTime,
         /// The time of the log entry.
         at: UnixTime,
     } = 18,
     /// The serial number is already in use.
     #[error("the serial number {} is already in use", .cert.serial)]
-    SerialInUse {
-        /// The certificate with this serial number.
-        cert: CertId,
-    } = 19,
+    SerialInUse { cert: CertId } = 19,
     /// The object was already revoked.
     #[error("{what} was already revoked ({reason})")]
-    AlreadyRevoked {
-        /// The object.
-        what: String,
-        /// The time at which it was revoked.
-        since: UnixTime,
-        /// The reason.
-        reason: Reason,
-    } = 20,
+    AlreadyRevoked { what: String, since: UnixTime, reason: Reason } = 20,
     /// The request exceeds a limit.
     #[error("{what} is out of bounds: {actual}")]
     OutOfBounds {
-        /// The value.
         what: String,
-        /// The limit.
         allowed: String,
         /// The actual value.
         actual: String,
     } = 21,
     /// The object already exists.
     #[error("{what} already exists")]
-    AlreadyExists {
-        /// The object.
-        what: String,
-    } = 22,
+    AlreadyExists { what: String } = 22,
     /// The identity has no permission.
     #[error("{by} may not do this: {why}")]
-    NotPermitted {
-        /// The requesting identity.
-        by: SpiffeId,
-        /// The reason.
-        why: String,
-    } = 23,
+    NotPermitted { by: SpiffeId, why: String } = 23,
     /// The cluster needs at least one such node.
     #[error("{node} is the last {what} of the cluster")]
     LastNode {
-        /// The node.
         node: SpiffeId,
         /// The node's function: `admin` or `manager`.
         what: String,
     } = 24,
     /// The node is not a manager of the cluster.
     #[error("{node} is not a manager of the cluster")]
-    NotAManager {
-        /// The node.
-        node: SpiffeId,
-    } = 25,
+    NotAManager { node: SpiffeId } = 25,
     /// A manager does not support a feature that is in use, or has not stated that it does.
     #[error("{node} does not support the feature `{feature}`, which the managers' log uses")]
-    FeatureUnknown {
-        /// The manager.
-        node: SpiffeId,
-        /// The feature's name.
-        feature: String,
-    } = 60,
+    FeatureUnknown { node: SpiffeId, feature: String } = 60,
     /// The root's key is already offline.
     #[error("the key of root {} is offline", .root.short())]
-    RootOffline {
-        /// The root's key.
-        root: Sha256,
-    } = 40,
+    RootOffline { root: Sha256 } = 40,
     /// A rotation of the root is not in the state that the command needs.
     #[error("the root rotation does not allow this step now")]
     RotationState {
@@ -243,17 +173,13 @@ pub enum Refusal {
     /// A name is outside the constraints of the company that has signed the root.
     #[error("the name constraints of the external CA exclude {name}")]
     OutsideCompany {
-        /// The name.
         name: String,
         /// The names that the constraints permit.
         expected: String,
     } = 43,
     /// The root's key is online.
     #[error("the key of root {} is not offline", .root.short())]
-    RootOnline {
-        /// The root's key.
-        root: Sha256,
-    } = 41,
+    RootOnline { root: Sha256 } = 41,
     /// A refusal of a command about a service.
     #[error(transparent)]
     Service(ServiceRefusal) = 80,
@@ -268,26 +194,13 @@ pub enum Refusal {
 pub enum RenewalDenied {
     /// The node was revoked.
     #[error("the node was revoked at {at} ({reason})")]
-    NodeRevoked {
-        /// The time of the revocation.
-        at: UnixTime,
-        /// The reason.
-        reason: Reason,
-    } = 1,
+    NodeRevoked { at: UnixTime, reason: Reason } = 1,
     /// The certificate that the node authenticated with was revoked.
     #[error("its certificate was revoked at {at} ({reason})")]
-    CertRevoked {
-        /// The time of the revocation.
-        at: UnixTime,
-        /// The reason.
-        reason: Reason,
-    } = 2,
+    CertRevoked { at: UnixTime, reason: Reason } = 2,
     /// The certificate that the node authenticated with has expired.
     #[error("its certificate expired at {not_after}")]
-    CertExpired {
-        /// The time at which the certificate expired.
-        not_after: UnixTime,
-    } = 3,
+    CertExpired { not_after: UnixTime } = 3,
     /// The certificate that the node authenticated with belongs to another node.
     #[error("the certificate belongs to another node")]
     CertOfOtherNode = 4,
@@ -303,12 +216,7 @@ pub enum RenewalDenied {
     KeyReused = 6,
     /// The new key was revoked.
     #[error("the new key was revoked at {at} ({reason})")]
-    KeyRevoked {
-        /// The time of the revocation.
-        at: UnixTime,
-        /// The reason.
-        reason: Reason,
-    } = 7,
+    KeyRevoked { at: UnixTime, reason: Reason } = 7,
     /// The certificate was issued after the backup from which the cluster was restored.
     #[error("its certificate is unknown here: it was issued after the restored backup was made")]
     NotOnRecord = 50,

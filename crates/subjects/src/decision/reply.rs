@@ -12,10 +12,7 @@ pub enum IssueDecision {
     /// A new certificate, to be signed according to this plan.
     New(LeafPlan),
     /// The certificate that was issued for the same request before.
-    Existing {
-        /// The certificate.
-        der: Vec<u8>,
-    },
+    Existing { der: Vec<u8> },
 }
 
 /// The reply to a command that was carried out.
@@ -24,113 +21,59 @@ pub enum IssueDecision {
 #[repr(u8)]
 pub enum Reply {
     /// The cluster is initialised.
-    Initialised {
-        /// The cluster's first epoch.
-        epoch: Epoch,
-    } = 1,
+    Initialised { epoch: Epoch } = 1,
     /// The token was created.
-    TokenCreated {
-        /// The token's public id.
-        token: TokenId,
-        /// The time at which the token expires.
-        expires_at: UnixTime,
-    } = 2,
+    TokenCreated { token: TokenId, expires_at: UnixTime } = 2,
     /// The token was revoked.
-    TokenRevoked {
-        /// The token.
-        token: TokenId,
-    } = 3,
+    TokenRevoked { token: TokenId } = 3,
     /// The node was admitted with this certificate.
     Admitted(Issued) = 4,
     /// The node got this new certificate.
     Renewed(Issued) = 5,
     /// A certificate of the adopted CA was revoked.
-    AdoptedCertRevoked {
-        /// The certificate.
-        cert: CertId,
-        /// The revision of the change.
-        revision: u64,
-    } = 45,
+    AdoptedCertRevoked { cert: CertId, revision: u64 } = 45,
     /// The policy, the public address or a grant was changed.
     PolicyChanged = 47,
     /// Certificates were revoked.
-    Revoked {
-        /// The node of the certificates.
-        node: SpiffeId,
-        /// The certificates.
-        certs: Vec<CertId>,
-        /// The revision of the change.
-        revision: u64,
-    } = 6,
+    Revoked { node: SpiffeId, certs: Vec<CertId>, revision: u64 } = 6,
     /// The directive was recorded.
-    Directed {
-        /// The revision of the change.
-        revision: u64,
-    } = 7,
+    Directed { revision: u64 } = 7,
     /// Leaf certificates of the issuer are accepted.
-    IssuerAdded {
-        /// The issuer's key.
-        key_hash: Sha256,
-        /// The revision of the change.
-        revision: u64,
-    } = 8,
+    IssuerAdded { key_hash: Sha256, revision: u64 } = 8,
     /// The manager has a member number, and its issuer is accepted.
     ManagerRegistered {
         /// The manager's member number, which is never reused.
         member: u64,
-        /// The revision of the change.
         revision: u64,
     } = 9,
     /// The manager's address was set.
-    ManagerAddressSet {
-        /// The manager's member number.
-        member: u64,
-    } = 10,
+    ManagerAddressSet { member: u64 } = 10,
     /// The manager will become a voter.
-    Promoted {
-        /// The manager's member number.
-        member: u64,
-    } = 11,
+    Promoted { member: u64 } = 11,
     /// The manager was removed.
     ManagerRemoved {
         /// The manager's member number, if it had one.
         member: Option<u64>,
-        /// The manager's revoked certificates.
         certs: Vec<CertId>,
-        /// The revision of the change.
         revision: u64,
     } = 12,
     /// Issuers were distrusted.
-    IssuersDistrusted {
-        /// The issuers.
-        issuers: Vec<Sha256>,
-        /// The revision of the change.
-        revision: u64,
-    } = 13,
+    IssuersDistrusted { issuers: Vec<Sha256>, revision: u64 } = 13,
     /// The cluster has deleted the root's key.
-    RootTakenOffline {
-        /// The root's key.
-        root: Sha256,
-    } = 30,
+    RootTakenOffline { root: Sha256 } = 30,
     /// The cluster has the root's key again.
-    RootBroughtOnline {
-        /// The root's key.
-        root: Sha256,
-    } = 31,
+    RootBroughtOnline { root: Sha256 } = 31,
     /// Other roots are trusted.
     RootsReplaced {
         /// The root that signs now.
         signing: Sha256,
-        /// The revision of the change.
         revision: u64,
-        /// The number of revoked tokens.
         tokens: u64,
     } = 40,
     /// A new generation began after a restore.
     Restored {
         /// The new generation's first epoch.
         epoch: Epoch,
-        /// The number of revoked tokens.
         tokens: u64,
     } = 50,
     /// A new generation began with a single manager.
@@ -139,10 +82,7 @@ pub enum Reply {
         epoch: Epoch,
     } = 51,
     /// The log and the state may use a feature.
-    FeatureUsed {
-        /// The feature's name.
-        feature: String,
-    } = 60,
+    FeatureUsed { feature: String } = 60,
     /// A single manager continues.
     Resumed {
         /// The epoch at which it continues.
@@ -160,7 +100,6 @@ pub enum Reply {
 /// A recorded certificate, which may be sent (I4).
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Issued {
-    /// The certificate's node.
     pub node: SpiffeId,
     /// The certificate's issuer and serial.
     pub cert: CertId,
@@ -177,19 +116,14 @@ pub struct Issued {
 pub enum ServiceReply {
     /// The token was created.
     TokenCreated {
-        /// The token's id.
         token: TokenId,
         /// The time until which the token admits accounts.
         expires_at: UnixTime,
     } = 1,
     /// The manager may sign with this issuer.
-    IssuerAdded {
-        /// The issuer's key.
-        key_hash: Sha256,
-    } = 2,
+    IssuerAdded { key_hash: Sha256 } = 2,
     /// The account was created, existed before, or was changed.
     Account {
-        /// The account.
         account: AccountId,
         /// True if this command created the account.
         created: bool,
@@ -200,28 +134,16 @@ pub enum ServiceReply {
     Issued {
         /// The certificate's issuer and serial.
         cert: CertId,
-        /// The certificate.
         der: Vec<u8>,
         /// True if an earlier attempt of the same request already got this certificate.
         existing: bool,
     } = 5,
     /// The holder sees the request at its next ARI poll.
-    RenewalRequested {
-        /// The certificate.
-        cert: CertId,
-    } = 6,
+    RenewalRequested { cert: CertId } = 6,
     /// The certificate was revoked.
-    Revoked {
-        /// The certificate.
-        cert: CertId,
-        /// The revision of the change.
-        revision: u64,
-    } = 7,
+    Revoked { cert: CertId, revision: u64 } = 7,
     /// The rules of a workload were changed.
-    RulesChanged {
-        /// The revision of the change.
-        revision: u64,
-    } = 8,
+    RulesChanged { revision: u64 } = 8,
 }
 
 impl Document for Result<Reply, Refusal> {

@@ -14,16 +14,10 @@ use crate::suspensions::Incident;
 pub enum RuleRefusal {
     /// There is no such rule.
     #[error("the cluster has no join rule {name}")]
-    Unknown {
-        /// The rule.
-        name: NodeId,
-    } = 1,
+    Unknown { name: NodeId } = 1,
     /// A rule has this name already.
     #[error("the rule {name} exists already")]
-    Exists {
-        /// The rule.
-        name: NodeId,
-    } = 2,
+    Exists { name: NodeId } = 2,
     /// The rule has changed since the token was compared with it, or the token has expired since.
     #[error("the rule or the token changed during this request")]
     Outdated = 3,
@@ -38,24 +32,13 @@ pub enum RuleRefusal {
     TokenUsed = 5,
     /// The node renews only with a token of its subject.
     #[error("{} joined through a join rule, so it renews only with a fresh JWT of the same subject", .node.id)]
-    NeedsToken {
-        /// The node.
-        node: SpiffeId,
-    } = 6,
+    NeedsToken { node: SpiffeId } = 6,
     /// The id is blocked.
     #[error("{} is blocked", .node.id)]
-    Blocked {
-        /// The node.
-        node: SpiffeId,
-        /// The time of the revocation.
-        since: UnixTime,
-    } = 7,
+    Blocked { node: SpiffeId, since: UnixTime } = 7,
     /// The id is that of a node with another origin.
     #[error("the id {} was given to another subject, or to a node with a join token", .node.id)]
-    OfAnother {
-        /// The node.
-        node: SpiffeId,
-    } = 8,
+    OfAnother { node: SpiffeId } = 8,
     /// The token's subject or e-mail address is blocked.
     #[error("{} is blocked", escape::line(&.target.to_string()))]
     SubjectBlocked {
@@ -66,10 +49,7 @@ pub enum RuleRefusal {
     } = 20,
     /// There is no block with this target.
     #[error("there is no block for {}", escape::line(&.target.to_string()))]
-    NotBlocked {
-        /// The target.
-        target: BlockTarget,
-    } = 21,
+    NotBlocked { target: BlockTarget } = 21,
     /// A confirmation names no single incident.
     #[error("it is not clear which incident is meant")]
     WhichIncident {
@@ -86,24 +66,13 @@ pub enum RuleRefusal {
     } = 30,
     /// An admin from before a restore needs a confirmation.
     #[error("the managers were restored, so {} has only the permission level operate until another admin confirms the level admin", .admin.id)]
-    Unconfirmed {
-        /// That admin.
-        admin: SpiffeId,
-    } = 32,
+    Unconfirmed { admin: SpiffeId } = 32,
     /// A certificate that is not on record is shorter than the cluster's, and nothing says why.
     #[error("it is not known how {} got this short-lived certificate", .node.id)]
-    OriginUnknown {
-        /// The node.
-        node: SpiffeId,
-    } = 31,
+    OriginUnknown { node: SpiffeId } = 31,
     /// A certificate that is not on record may be from a token whose holders were revoked.
     #[error("{} may have joined with the token {token}, and everything that enrolled with that token was revoked", .node.id)]
-    HoldersRevoked {
-        /// The node.
-        node: SpiffeId,
-        /// The token.
-        token: certus_pki::TokenId,
-    } = 33,
+    HoldersRevoked { node: SpiffeId, token: certus_pki::TokenId } = 33,
 }
 
 impl RuleRefusal {

@@ -11,46 +11,30 @@ use crate::format::Persist;
 pub enum ServiceRefusal {
     /// The account does not exist.
     #[error("the cluster has no ACME account {account}")]
-    UnknownAccount {
-        /// The requested account.
-        account: AccountId,
-    } = 1,
+    UnknownAccount { account: AccountId } = 1,
     /// The account was deactivated, or its token was revoked.
     #[error("the ACME account {account} was deactivated")]
     AccountEnded {
-        /// The account.
         account: AccountId,
         /// The time of the deactivation or revocation.
         at: UnixTime,
     } = 2,
     /// Another account has the key.
     #[error("the key belongs to the ACME account {account}")]
-    KeyInUse {
-        /// The account that has the key.
-        account: AccountId,
-    } = 3,
+    KeyInUse { account: AccountId } = 3,
     /// The token admits no accounts now.
     #[error("the EAB credentials cannot create another ACME account: {why}")]
-    TokenClosed {
-        /// The token.
-        token: TokenId,
-        /// The reason.
-        why: String,
-    } = 4,
+    TokenClosed { token: TokenId, why: String } = 4,
     /// The token of the account does not permit the name.
     #[error("the account may not have the name {name}")]
     NameNotPermitted {
-        /// The name.
         name: San,
         /// The names that it may have.
         permitted: Vec<San>,
     } = 5,
     /// The account has no valid authorization for the name.
     #[error("the account has not proven that it controls {name}")]
-    NotProven {
-        /// The name.
-        name: San,
-    } = 6,
+    NotProven { name: San } = 6,
     /// A certificate with this key was revoked for `keyCompromise`.
     #[error("the key was revoked with an earlier certificate")]
     KeyRevoked = 7,
@@ -60,7 +44,6 @@ pub enum ServiceRefusal {
     /// The account has reached its daily limit of records.
     #[error("the ACME account {account} has reached its limit for a day")]
     TooManyRecords {
-        /// The account.
         account: AccountId,
         /// The time at which the limit resets.
         again_at: UnixTime,
@@ -68,7 +51,6 @@ pub enum ServiceRefusal {
     /// The account gets no certificate until an admin confirms it.
     #[error("the ACME account {account} is suspended: an attacker may have created or changed it")]
     AccountSuspended {
-        /// The account.
         account: AccountId,
         /// The start of the suspension.
         since: UnixTime,
@@ -76,51 +58,30 @@ pub enum ServiceRefusal {
     /// The terms of the account's token exclude this profile.
     #[error("the account's EAB credentials do not permit the profile {}", .profile.name())]
     ProfileNotPermitted {
-        /// The requested profile.
         profile: ServiceProfile,
         /// The profiles that it permits.
         permitted: Vec<ServiceProfile>,
     } = 11,
     /// A worker requests a certificate with a name that its own certificate does not have.
     #[error("{name} is not among the SANs of the worker {node}")]
-    NameNotOwn {
-        /// The name.
-        name: San,
-        /// The worker.
-        node: NodeId,
-        /// The names in the worker's certificate.
-        own: Vec<San>,
-    } = 12,
+    NameNotOwn { name: San, node: NodeId, own: Vec<San> } = 12,
     /// No rule in force allows the workload on the worker.
     #[error("the workload {workload} is {} on {node}", if *.is_suspended { "suspended" } else { "not allowed" })]
     WorkloadNotAllowed {
-        /// The workload.
         workload: NodeId,
-        /// The worker.
         node: NodeId,
         /// True if a suspended rule would allow it.
         is_suspended: bool,
     } = 13,
     /// The name was removed from the worker's token or rule.
     #[error("the SAN {name} was removed from {node}")]
-    NameWithdrawn {
-        /// The name.
-        name: San,
-        /// The worker.
-        node: NodeId,
-    } = 17,
+    NameWithdrawn { name: San, node: NodeId } = 17,
     /// The rule that allowed the workload on the worker was removed.
     #[error("the workload {workload} is no longer allowed on {node}")]
-    WorkloadWithdrawn {
-        /// The workload.
-        workload: NodeId,
-        /// The worker.
-        node: NodeId,
-    } = 18,
+    WorkloadWithdrawn { workload: NodeId, node: NodeId } = 18,
     /// The worker has reached a limit of the certificates that it requests for others.
     #[error("{node} has requested too many certificates for applications")]
     TooManyDependents {
-        /// The worker.
         node: NodeId,
         /// The time from which it gets another one.
         again_at: UnixTime,
@@ -128,7 +89,6 @@ pub enum ServiceRefusal {
     /// The workload has no rule, or none with this pattern.
     #[error("the workload {workload} has no {}", if .known.is_empty() { "rule" } else { "such rule" })]
     UnknownRule {
-        /// The workload.
         workload: NodeId,
         /// The patterns of its rules.
         known: Vec<String>,

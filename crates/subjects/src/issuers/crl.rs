@@ -24,7 +24,6 @@ use crate::{cluster, journal, managers};
 pub struct ListingCa {
     /// The SHA-256 of the key's SubjectPublicKeyInfo.
     pub key_hash: Sha256,
-    /// The CA's certificate.
     pub certificate: Certificate,
     /// The manager whose issuer it is; `None` for a root.
     pub manager: Option<SpiffeId>,

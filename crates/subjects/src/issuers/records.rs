@@ -18,7 +18,6 @@ pub struct IssuerRecord {
     pub not_after: UnixTime,
     /// True if the issuer's leaf certificates are accepted.
     pub active: bool,
-    /// The time at which the issuer was added.
     pub added_at: UnixTime,
 }
 
@@ -60,7 +59,6 @@ pub struct SharedKey {
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x44, events(added_at), fixed(not_after))]
 pub struct ServiceIssuer {
-    /// The manager.
     pub manager: SpiffeId,
     /// The SHA-256 of the key's SubjectPublicKeyInfo.
     pub key_hash: Sha256,
@@ -70,6 +68,5 @@ pub struct ServiceIssuer {
     pub not_after: UnixTime,
     /// True if the manager may sign with this issuer. False if others may have its key.
     pub active: bool,
-    /// The time at which the issuer was added.
     pub added_at: UnixTime,
 }

@@ -57,7 +57,6 @@ pub struct IssuerView {
     pub key_hash: Sha256,
     /// The kind of certificates that the issuer signs.
     pub purpose: IssuerPurpose,
-    /// The issuer's state.
     pub state: IssuerState,
     /// True if a manager signs its revocation lists.
     pub signs_lists: bool,
@@ -76,7 +75,6 @@ pub struct IssuerView {
     pub der: Vec<u8>,
     /// The end of the validity period.
     pub not_after: UnixTime,
-    /// The time at which the issuer was added.
     pub added_at: UnixTime,
     /// The time at which the issuer was retired or distrusted; `None` if it is trusted, or has only expired.
     pub ended_at: Option<UnixTime>,

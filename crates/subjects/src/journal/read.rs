@@ -22,7 +22,6 @@ use crate::tokens::{terms, token};
 /// The credentials that only a restore suspends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Waiting {
-    /// The admission rules.
     pub admission_rules: Vec<NodeId>,
     /// The rules for workloads.
     pub workload_rules: Vec<WorkloadRule>,

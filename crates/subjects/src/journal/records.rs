@@ -22,22 +22,16 @@ use crate::tokens::{IpRange, Terms, TokenRecord};
 pub enum Withdrawal {
     /// A block was set or ended.
     Block {
-        /// The party.
         target: BlockTarget,
         /// `None` if it has ended.
         block: Option<Block>,
     } = 1,
     /// The keys that a node had until then renew no more. Its revocations end with its certificates, but an expired
     /// certificate can renew.
-    Keys {
-        /// The node.
-        node: SpiffeId,
-    } = 2,
+    Keys { node: SpiffeId } = 2,
     /// The subject of a rule has lost an id to another party, or has got it back.
     Id {
-        /// The id.
         node: SpiffeId,
-        /// The subject.
         subject: TokenSubject,
         /// False if it has got the id back.
         is_lost: bool,
@@ -48,22 +42,15 @@ pub enum Withdrawal {
         source: NameSource,
     } = 16,
     /// An operator's grant was changed.
-    Grant {
-        /// The operator.
-        node: SpiffeId,
-        /// The new grant.
-        grant: Grant,
-    } = 3,
+    Grant { node: SpiffeId, grant: Grant } = 3,
     /// An admission rule was removed, changed or suspended.
     AdmissionRule {
-        /// The rule.
         name: NodeId,
         /// `None` if it was removed.
         left: Option<Remainder>,
     } = 4,
     /// A rule for a workload was removed or suspended.
     WorkloadRule {
-        /// The workload.
         workload: NodeId,
         /// The pattern of workers.
         nodes: String,
@@ -72,14 +59,12 @@ pub enum Withdrawal {
     } = 5,
     /// An ACME account was ended or suspended, or has replaced its key.
     Account {
-        /// The account.
         account: AccountId,
         /// `None` if it has ended.
         left: Option<Remainder>,
     } = 6,
     /// A token of either kind was revoked, or gives less.
     Token {
-        /// The token.
         token: TokenId,
         /// True if it was revoked, which ends the accounts of a token for services.
         is_revoked: bool,
@@ -97,7 +82,6 @@ pub enum Withdrawal {
     } = 20,
     /// The settings that limit every holder were changed.
     Settings {
-        /// The lifetime of certificates.
         leaf_lifetime: Lifetime,
         /// That of operators' certificates.
         operator_lifetime: Lifetime,
@@ -118,14 +102,12 @@ pub enum Withdrawal {
     } = 10,
     /// The trust in a root has ended.
     RootEnded {
-        /// The root's key.
         root: Sha256,
         /// True if it was replaced as compromised.
         is_stolen: bool,
     } = 11,
     /// A company's signature was installed, with its name constraints, or was renewed or removed. No node trusts it.
     Signature {
-        /// The signature.
         signature: RootSignature,
         /// False if it was renewed or removed.
         is_installed: bool,
@@ -144,32 +126,27 @@ pub enum Withdrawal {
     } = 18,
     /// An issuer was distrusted.
     Issuer {
-        /// The issuer.
         issuer: IssuerRef,
         /// True if the root's key was online. A backup may say otherwise.
         had_root_key: bool,
     } = 12,
     /// A root has signed an issuer. That withdraws nothing, but the root's CRL can list only the serials that it knows.
     Signed {
-        /// The issuer's key.
         issuer: Sha256,
         /// The key of its manager's oldest issuer. Ids and member numbers can repeat after a restore.
         owner: Sha256,
-        /// Its certificates.
         certs: Vec<IssuerCert>,
     } = 21,
     /// Certificates of any kind were revoked. The newest revocations fill a ring buffer, so that they displace no other entry.
     Revocations {
         /// The entry's place in that buffer. A node's earlier certificate also has a slot of its own, beyond it.
         slot: u64,
-        /// The revocations.
         revocations: Vec<Revocation>,
     } = 13,
     /// A worker has reported withdrawals that were in no journal. They change no record until an admin confirms them.
     Report {
         /// The entry's place among the reports of its generation.
         slot: u64,
-        /// The report.
         report: Report,
     } = 14,
 }
@@ -313,7 +290,6 @@ impl fmt::Display for Withdrawal {
 pub struct Report {
     /// The worker.
     pub node: SpiffeId,
-    /// The revocations.
     pub revocations: Vec<Revocation>,
     /// The issuers.
     pub distrusted: Vec<IssuerRef>,
@@ -352,9 +328,7 @@ pub struct Remainder {
 /// What a token gives to the holders that it has admitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Persist)]
 pub struct Allowance {
-    /// Its terms.
     pub terms: Terms,
-    /// Its names.
     pub names: Vec<San>,
     /// Its IP ranges.
     pub ranges: Vec<IpRange>,
@@ -368,7 +342,6 @@ pub struct JournalEntry {
     pub epoch: Epoch,
     /// Its time.
     pub at: UnixTime,
-    /// The withdrawal.
     pub withdrawal: Withdrawal,
 }
 
@@ -376,7 +349,6 @@ pub struct JournalEntry {
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x66)]
 pub struct JournalRow {
-    /// The entry.
     pub entry: JournalEntry,
     /// The revision at which it came on record.
     pub position: u64,
@@ -403,7 +375,6 @@ pub struct Receipt {
     pub node: SpiffeId,
     /// The certificate.
     pub cert: CertId,
-    /// The time at which it was issued.
     pub issued_at: UnixTime,
     /// Its expiry.
     pub not_after: UnixTime,
@@ -515,7 +486,6 @@ impl Times for Hold {
 /// A node that has returned its journal.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Witness {
-    /// The node.
     pub node: SpiffeId,
     /// The time at which it last heard from the lost managers.
     pub heard_at: UnixTime,

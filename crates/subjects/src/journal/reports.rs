@@ -14,7 +14,6 @@ use crate::store::{StoreError, View};
 /// A report on record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedReport {
-    /// The report.
     pub report: Report,
     /// False if its worker was removed, replaced or revoked since. That is how an admin rejects a report.
     pub counts: bool,

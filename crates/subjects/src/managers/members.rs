@@ -17,7 +17,6 @@ use crate::nodes::{self, Holder, active_node, check_not_last};
 /// A node of role manager that is to replicate and sign.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct RegisterManager {
-    /// The node.
     pub node: SpiffeId,
     /// The address for the other managers, `host:port`.
     pub address: String,

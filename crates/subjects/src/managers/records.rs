@@ -10,7 +10,6 @@ use crate::format::Persist;
 pub struct ManagerRecord {
     /// The manager's member number. Never reused, not even for the same manager with an empty log.
     pub member: u64,
-    /// The manager's node.
     pub node: SpiffeId,
     /// The address for managers, workers and operators, `host:port`.
     pub address: String,
@@ -18,7 +17,6 @@ pub struct ManagerRecord {
     pub voter: bool,
     /// The time at which the manager got its member number.
     pub joined_at: UnixTime,
-    /// The time at which the manager was removed.
     pub removed_at: Option<UnixTime>,
     /// The manager's current and former issuers, by key.
     pub issuers: Vec<Sha256>,

@@ -13,7 +13,6 @@ use crate::{cluster, journal, roots};
 pub struct Inheritance {
     /// The names that the node would get at its next renewal.
     pub sans: Vec<San>,
-    /// The terms of the node's token.
     pub terms: Terms,
     /// The grant of an operator who could have kept it. A revocation, the end of a login by a rule and a restore each take
     /// a grant away, so an admin must give it anew.

@@ -51,7 +51,6 @@ pub struct CertFilter {
     pub newest: bool,
     /// Only revoked certificates.
     pub revoked: bool,
-    /// The order.
     pub order: CertOrder,
 }
 

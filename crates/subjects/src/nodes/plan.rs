@@ -34,7 +34,6 @@ pub(crate) struct NewJoin {
     /// The token whose terms apply.
     pub(crate) origin: TokenId,
     pub(crate) grant: Grant,
-    /// The node that it replaces.
     pub(crate) replaces: Option<NodeRecord>,
     /// The block that its token ends.
     pub(crate) ends: Option<Block>,
@@ -68,7 +67,6 @@ pub struct JoinRequest {
 /// The request of a renewing node.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct RenewRequest {
-    /// The node.
     pub node: SpiffeId,
     /// The certificate that the node authenticated with.
     pub from: CertId,

@@ -8,7 +8,6 @@ use crate::format::{Persist, Times};
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x11, events(state, admitted_at, window_from))]
 pub struct NodeRecord {
-    /// The node's identity.
     pub identity: SpiffeId,
     /// The node's grant for the managers' API.
     pub grant: Grant,
@@ -16,7 +15,6 @@ pub struct NodeRecord {
     pub state: NodeState,
     /// DNS names and addresses for its certificates.
     pub sans: Vec<San>,
-    /// The node's newest certificate.
     pub newest: CertId,
     /// The certificate with which the newest was requested; `None` after a join. It can still renew, so that
     /// a lost response does not lock the node out.
@@ -39,12 +37,7 @@ pub enum NodeState {
     /// The node belongs to the cluster.
     Active = 1,
     /// The node was revoked.
-    Revoked {
-        /// The time of the revocation.
-        at: UnixTime,
-        /// The reason.
-        reason: Reason,
-    } = 2,
+    Revoked { at: UnixTime, reason: Reason } = 2,
 }
 
 impl Times for NodeState {
@@ -61,7 +54,6 @@ impl Times for NodeState {
 pub struct CertRecord {
     /// The certificate's issuer and serial.
     pub cert: CertId,
-    /// The certificate's node.
     pub node: SpiffeId,
     /// The certificate.
     pub der: Vec<u8>,
@@ -102,7 +94,6 @@ pub enum IssueReason {
 /// A node and its renewal deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DueNode {
-    /// The node.
     pub node: SpiffeId,
     /// The deadline.
     pub renew_by: UnixTime,

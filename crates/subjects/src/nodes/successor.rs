@@ -12,12 +12,7 @@ pub enum Successor {
     /// The holder's newest certificate, which may have expired.
     Has(CertRecord),
     /// The holder has no valid certificate: it was revoked, or replaced by a node with another key.
-    Revoked {
-        /// The time.
-        at: UnixTime,
-        /// The reason.
-        reason: Reason,
-    },
+    Revoked { at: UnixTime, reason: Reason },
     /// The certificate is not on record.
     Unknown,
 }

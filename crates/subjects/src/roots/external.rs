@@ -17,7 +17,6 @@ use crate::store::{StoreError, View};
 /// The signature that matters now, and its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Company {
-    /// The state.
     pub state: CompanyState,
     /// The signature in use, or else the last one.
     pub signature: RootSignature,

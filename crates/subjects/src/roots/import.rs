@@ -26,7 +26,6 @@ pub struct AdoptCa {
     pub cross: Option<Vec<u8>>,
     /// The certificates that the CA issued.
     pub certs: Vec<AdoptedCert>,
-    /// The requesting identity.
     pub by: SpiffeId,
 }
 

@@ -8,9 +8,7 @@ use crate::format::Persist;
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x21, fixed(adopted_at))]
 pub struct AdoptedCa {
-    /// The adopted CA's root certificate.
     pub root_der: Vec<u8>,
-    /// The time at which the CA was adopted.
     pub adopted_at: UnixTime,
 }
 
@@ -24,7 +22,6 @@ pub struct AdoptedCert {
     pub name: String,
     /// The certificate's alternative names, as `dns:db.example.org`.
     pub names: Vec<String>,
-    /// The time at which the certificate was issued.
     pub issued_at: UnixTime,
     /// The end of the validity period.
     pub not_after: UnixTime,
@@ -90,7 +87,6 @@ pub struct RootRotation {
     pub signing: Sha256,
     /// The root that it replaced, while the rotation can be finished or undone. It is still trusted.
     pub replaced: Option<Sha256>,
-    /// The time at which the rotation began.
     pub began_at: UnixTime,
     /// The time at which the rotation finishes by itself.
     pub finish_at: UnixTime,

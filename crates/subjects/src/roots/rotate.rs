@@ -38,7 +38,6 @@ pub struct RotateRoot {
     pub issuers: Vec<Vec<u8>>,
     /// The time at which the rotation finishes by itself.
     pub finish_at: UnixTime,
-    /// The requesting identity.
     pub by: SpiffeId,
 }
 

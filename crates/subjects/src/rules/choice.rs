@@ -9,7 +9,6 @@ use super::{AdmissionRule, Difference, Granted};
 /// A rule on record, or one for a service account in a manager's options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// The rule.
     pub rule: AdmissionRule,
     /// Its version on record; `None` for an option.
     pub version: Option<u64>,

@@ -8,7 +8,6 @@ use super::{AdmissionRule, Condition, STEM_CHARS_MAX, new_id, stem_of};
 /// A claim that keeps a rule from admitting a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// The claim.
     pub claim: String,
     /// The rule's value. Only operators may see it.
     pub expected: String,

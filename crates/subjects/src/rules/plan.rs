@@ -55,7 +55,6 @@ pub(crate) enum Former {
 pub struct RuleRequest {
     /// The rule and its version; `None` for a service account in the manager's options.
     pub rule: Option<(NodeId, u64)>,
-    /// The subject of the token.
     pub subject: TokenSubject,
     /// The hash of the token's signed part.
     pub token: Sha256,

@@ -12,7 +12,6 @@ use crate::format::Persist;
 /// A rule that admits the tokens of one issuer by their claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdmissionRule {
-    /// The rule's name.
     pub name: NodeId,
     /// The issuer of its tokens.
     pub issuer: RuleIssuer,
@@ -233,7 +232,6 @@ impl AdmissionRule {
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x59, events(set_at, suspended_at))]
 pub struct RuleRecord {
-    /// The rule.
     pub rule: AdmissionRule,
     /// The number of the audit record that has set it. Each change gives another.
     pub version: u64,
@@ -286,7 +284,6 @@ pub struct UsedToken {
 pub struct LoginClient {
     /// The provider.
     pub issuer: String,
-    /// The client id.
     pub id: String,
     /// The custom scopes of its rules, sorted.
     pub scopes: Vec<String>,

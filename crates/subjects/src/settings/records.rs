@@ -42,7 +42,6 @@ impl Settings {
 pub struct Webhook {
     /// Its URL and signing key, sealed with the cluster key.
     pub sealed: Vec<u8>,
-    /// The time at which it was set.
     pub set_at: UnixTime,
     /// The admin who set it.
     pub by: SpiffeId,

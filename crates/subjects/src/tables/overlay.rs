@@ -99,19 +99,7 @@ impl View for Overlay<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
     /// Sets a value.
-    Put {
-        /// The table.
-        table: Table,
-        /// The key.
-        key: Vec<u8>,
-        /// The value.
-        value: Vec<u8>,
-    },
+    Put { table: Table, key: Vec<u8>, value: Vec<u8> },
     /// Removes a row.
-    Delete {
-        /// The table.
-        table: Table,
-        /// The key.
-        key: Vec<u8>,
-    },
+    Delete { table: Table, key: Vec<u8> },
 }

@@ -37,7 +37,6 @@ pub struct CreateToken {
     pub replace: bool,
     /// The grant of a client that joins with the token.
     pub grant: Grant,
-    /// The requesting identity.
     pub by: SpiffeId,
 }
 
@@ -54,7 +53,6 @@ pub struct CreateServiceToken {
     pub ttl: Lifetime,
     /// The number of accounts that the token admits.
     pub uses: u32,
-    /// The requesting identity.
     pub by: SpiffeId,
 }
 

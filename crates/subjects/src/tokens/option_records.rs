@@ -151,10 +151,7 @@ pub enum TokenNameError {
         "{actual:?} is not an IP range, expected the network's first address and the prefix length, as in \
          10.0.0.0/24 or fd00::/64"
     )]
-    Range {
-        /// The text.
-        actual: String,
-    },
+    Range { actual: String },
 }
 
 #[cfg(test)]

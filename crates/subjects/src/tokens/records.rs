@@ -21,15 +21,12 @@ pub struct TokenRecord {
     pub id: Option<NodeId>,
     /// DNS names and addresses for the certificates of its nodes.
     pub sans: Vec<San>,
-    /// The time at which the token was created.
     pub created_at: UnixTime,
-    /// The time at which the token expires.
     pub expires_at: UnixTime,
     /// The number of uses that the token allows.
     pub uses: u32,
     /// The number of uses so far.
     pub used: u32,
-    /// The time at which the token was revoked.
     pub revoked_at: Option<UnixTime>,
     /// The token's creator.
     pub by: SpiffeId,
@@ -106,7 +103,6 @@ pub struct ServiceToken {
     pub names: Vec<San>,
     /// True if the token's accounts get these names without validation.
     pub proven: bool,
-    /// The time at which the token was created.
     pub created_at: UnixTime,
     /// The time until which the token admits accounts; [`UnixTime::NO_END`] until it is revoked or closed.
     pub expires_at: UnixTime,
