@@ -1,4 +1,4 @@
-//! The tasks that an event leaves to operators.
+//! The records of the checklist: the tasks that operators must do after an event.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub struct OpenTask {
     pub since: UnixTime,
 }
 
-/// The event that has left a task.
+/// The event that created a task.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[repr(u8)]
 pub enum Cause {
@@ -29,18 +29,18 @@ pub enum Cause {
     Rotation(Sha256) = 4,
     /// A backup was restored.
     Restore = 5,
-    /// One manager has continued the cluster.
+    /// The cluster was recovered from a single manager.
     Recovery = 6,
     /// The cluster's time was set back.
     Clock = 7,
-    /// A company's signature was installed or removed.
+    /// An external root CA's signature was installed or removed.
     Signature = 8,
     /// An admin has revoked an issuer.
     Issuer = 9,
 }
 
 impl Cause {
-    /// Returns true if nothing has gone wrong.
+    /// Returns true for planned work, false for an incident.
     pub fn is_planned(&self) -> bool {
         matches!(self, Cause::Rotation(_) | Cause::Signature)
     }
@@ -68,29 +68,29 @@ impl fmt::Display for Cause {
 pub enum Task {
     /// Keep the lost managers from starting again.
     StopLost(Vec<NodeId>) = 1,
-    /// Look for managers that an intruder has added.
+    /// Look for managers that an attacker has added.
     CheckManagers = 2,
-    /// Replace the root, whose key an intruder could decrypt.
+    /// Replace the root, whose key an attacker could decrypt.
     ReplaceRoot = 3,
-    /// Decide whether an intruder came before the root's key went offline.
+    /// Decide whether the compromise began before the root's key went offline.
     JudgeRoot = 4,
-    /// Let the offline root list the distrusted issuers.
+    /// Have the offline root sign a CRL with the distrusted issuers.
     SignList = 5,
-    /// Look for what an intruder has made.
+    /// Review the changes that an attacker may have made.
     Review = 6,
     /// Repeat the changes that a restore or a recovery has lost.
     RepeatLost = 7,
     /// Repeat the changes that were made with a wrong time.
     RepeatMistimed = 8,
-    /// Give other programs the current roots.
+    /// Distribute the current roots to applications.
     RootFiles = 9,
-    /// Replace the URLs that pin a root which has ended.
+    /// Replace the URLs that pin a root which is no longer trusted.
     Urls = 10,
     /// Restart the pods whose certificates are refused.
     Pods = 11,
     /// Replace a manager that had this id and address.
     Rejoin { id: NodeId, address: String } = 12,
-    /// Admit the real ones among the revoked operators again.
+    /// Enrol the legitimate operators among the revoked ones again.
     Operators(Vec<NodeId>) = 13,
     /// Create the closed tokens again.
     Tokens = 14,
@@ -100,18 +100,18 @@ pub enum Task {
     TakeOffline = 16,
     /// Make a backup.
     Backup = 17,
-    /// Destroy the backups that have stolen keys, or the key of an undone root.
+    /// Destroy the backups that contain compromised keys, or the key of an undone root.
     OldBackups = 18,
-    /// Have the company revoke the signatures that no chain needs.
+    /// Have the external CA revoke the signatures that no chain needs.
     RevokeSignatures = 19,
-    /// Let the workers join again that have only a stolen manager's certificate from the lost time.
+    /// Rejoin the workers whose only certificate is from a compromised manager, and was lost in a restore.
     LostWorkers = 20,
-    /// Decide on a node that was blocked in the lost time, and has joined since.
+    /// Decide on a node whose block was lost in a restore, and that has joined since.
     Unblocked(SpiffeId) = 21,
 }
 
 impl Task {
-    /// Returns the name of its step, which never changes.
+    /// Returns the task's name in the checklist. The name never changes.
     pub fn name(&self) -> String {
         let name = match self {
             Task::StopLost(_) => "stop-lost",
@@ -139,7 +139,7 @@ impl Task {
         name.to_owned()
     }
 
-    /// Returns true if the cluster cannot see whether it is done, so that a person ticks it off.
+    /// Returns true if the cluster cannot detect that the task is done, so an admin must mark it as done.
     pub fn needs_tick(&self) -> bool {
         !matches!(
             self,
@@ -147,7 +147,7 @@ impl Task {
         )
     }
 
-    /// Returns true if a backup from before it is done would bring back an intruder's work, or a key.
+    /// Returns true if the task must precede a backup, which would otherwise contain an attacker's changes or a key.
     pub fn precedes_backup(&self) -> bool {
         use Task::*;
         matches!(

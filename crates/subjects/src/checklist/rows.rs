@@ -4,6 +4,6 @@ use super::OpenTask;
 use crate::tables::{Slash, rows};
 
 rows! {
-    /// By name, and by whether the cause is planned.
+    /// By task name, and by whether the cause is planned.
     TASKS[Slash<String>, bool]: OpenTask = "task/";
 }

@@ -9,7 +9,7 @@ use crate::nodes::require_grant;
 use crate::roots::{REVOKED_SIGNATURES, unneeded_signatures};
 use crate::tables::{Row, Slash};
 
-/// Ends a step by an admin's word.
+/// Marks a task as done or skipped at an admin's request.
 pub fn end_task(change_set: &mut ChangeSet<'_>, name: &str, skip: bool, by: &SpiffeId) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
     let all = open_tasks(change_set.view)?;
@@ -23,7 +23,7 @@ pub fn end_task(change_set: &mut ChangeSet<'_>, name: &str, skip: bool, by: &Spi
         for signature in unneeded_signatures(change_set.view, change_set.at)? {
             change_set.mark(REVOKED_SIGNATURES.at(signature.id()));
         }
-        // The CRL of an adopted CA may have grown.
+        // The CRL of an imported CA may have new entries.
         change_set.wake_watchers();
     }
     close_tasks(change_set, |open| open.task.name() == name)

@@ -23,7 +23,7 @@ pub enum Deltas {
 pub struct RestoredCopy {
     /// The last epoch in the older copy.
     pub known: Epoch,
-    /// The time of its last change. Later changes are lost.
+    /// The time of the copy's last change. Later changes are lost.
     pub until: UnixTime,
 }
 
@@ -66,7 +66,7 @@ fn gap_before(view: &dyn View, revision: u64) -> Result<Option<Counters>, StoreE
     RESUMED.at(revision).get(view)
 }
 
-/// Returns the restored state if `reported`, the epoch that a node enforces, was lost here. Nodes learn
+/// Returns the restored state if this manager has lost `reported`, the epoch that a node enforces. Nodes learn
 /// epochs from managers only, so a reported epoch has existed.
 pub fn restored_copy(view: &dyn View, reported: Epoch) -> Result<Option<RestoredCopy>, StoreError> {
     let Some(cluster) = cluster_state(view)? else { return Ok(None) };

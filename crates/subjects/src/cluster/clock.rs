@@ -11,27 +11,27 @@ pub(crate) fn time_corrections(view: &dyn View) -> Result<Vec<TimeCorrection>, S
     TIME_CORRECTIONS.span().all(view)
 }
 
-/// Returns true if the cluster's time has been after `time`, and was set back.
+/// Returns true if the cluster's time was once later than `time`, and was then set back.
 pub fn was_ahead_of(view: &dyn View, time: UnixTime) -> Result<bool, StoreError> {
     Ok(time_corrections(view)?.iter().any(|correction| correction.from > time))
 }
 
 /// Returns the earliest recorded time that a change at `since` or later can have. A compromised manager can set the
-/// time back, and must not make its changes look older with that.
+/// time back, and that must not make its changes look older.
 pub fn earliest_record_of(view: &dyn View, since: UnixTime) -> Result<UnixTime, StoreError> {
     let corrections = time_corrections(view)?.into_iter();
-    Ok(corrections.fold(since, |since, one| if one.from >= since { since.min(one.to) } else { since }))
+    Ok(corrections.fold(since, |since, step| if step.from >= since { since.min(step.to) } else { since }))
 }
 
-/// Returns true if a token of another issuer had expired by the cluster's time before that was set back. The record of its use
-/// may be gone.
+/// Returns true if a JWT had expired by the cluster's time before that time was set back. The record of the JWT's use
+/// may have been deleted.
 pub fn had_expired(view: &dyn View, issued_at: UnixTime, expires_at: UnixTime) -> Result<bool, StoreError> {
     let had_expired =
-        |one: &TimeCorrection| issued_at < one.to && expires_at.plus(TOKEN_REMEMBERED) <= one.from;
+        |step: &TimeCorrection| issued_at < step.to && expires_at.plus(TOKEN_REMEMBERED) <= step.from;
     Ok(time_corrections(view)?.iter().any(had_expired))
 }
 
-/// Returns true if a certificate was signed by a clock that was ahead of `at`. It is no answer to a repeated request.
+/// Returns true if the signer's clock was ahead of `at`. Such a certificate is not reused for a repeated request.
 pub(crate) fn is_from_future(der: &[u8], at: UnixTime) -> bool {
     let signed_at = |leaf: certus_pki::Certificate| leaf.not_before.plus(certus_pki::defaults::BACKDATE);
     certus_pki::Certificate::from_der(der).is_ok_and(|leaf| signed_at(leaf) > at.plus(PLAN_TOLERANCE))

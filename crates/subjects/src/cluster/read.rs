@@ -56,13 +56,13 @@ pub fn features(view: &dyn View) -> Result<Vec<String>, StoreError> {
 /// The newest format of a store that this version reads.
 pub const NEWEST_STORE_FORMAT: u64 = FeaturesInUse::VERSION as u64 + 1;
 
-/// Returns the format that a store with this row needs, if the row enables a feature that older versions must not meet.
+/// Returns the store format that this row requires, if the row enables a feature that must lock older versions out.
 pub fn store_format(table: Table, key: &[u8], value: &[u8]) -> Option<u64> {
     let row = FEATURES.is(table, key).then(|| decode::<FeaturesInUse>(table, value))?;
     Some(row.ok()?.version()).filter(|version| *version > 1).map(|version| u64::from(version) + 1)
 }
 
-/// Returns the time of the last backup, if one is on record.
+/// Returns the time of the last backup, if one is recorded.
 pub fn last_backup(view: &dyn View) -> Result<Option<UnixTime>, StoreError> {
     Ok(LAST_BACKUP.get(view)?.map(|since| since.at))
 }

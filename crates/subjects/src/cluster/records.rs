@@ -28,7 +28,7 @@ pub struct Counters {
     pub last_at: UnixTime,
 }
 
-/// The end of the audit chain. Separate from [`Counters`], because a refusal changes only this (I8).
+/// The head of the audit log's hash chain. Separate from [`Counters`], because a refusal changes only this row (I8).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x1b)]
 pub struct AuditHead {
@@ -43,7 +43,7 @@ pub struct FeaturesInUse {
 }
 
 /// An older version would ignore the rows of blocks, and apply log entries by its own rules. So `withdrawals`, and each
-/// feature after the baseline, gives this row a version that it cannot read, also in a backup.
+/// feature after the baseline, raises this row's version. An older version then cannot read the row, even in a backup.
 impl Document for FeaturesInUse {
     const KIND: u8 = 0x1f;
     const VERSION: u8 = 3;
@@ -57,7 +57,7 @@ impl Document for FeaturesInUse {
 }
 
 impl FeaturesInUse {
-    /// Returns true if an encoded row has `name`. It allocates nothing, because each command asks several times.
+    /// Returns true if an encoded row contains `name`. Does not allocate, because each command calls it several times.
     pub(crate) fn has(row: &[u8], name: &str) -> Result<bool, Malformed> {
         let (_, mut from) = FeaturesInUse::fields(row)?;
         let mut is_found = false;
@@ -72,7 +72,7 @@ impl FeaturesInUse {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterState {
     pub name: ClusterName,
-    /// The lifetimes of its certificates.
+    /// The lifetimes of the cluster's certificates.
     pub settings: Settings,
     /// The URLs at which the cluster publishes its CRLs.
     pub urls: PublicUrls,
@@ -86,24 +86,24 @@ pub struct ClusterState {
     pub life_cycle: Option<LifeCycleState>,
 }
 
-/// The base URLs at which the cluster publishes what other programs need to check its certificates.
+/// The base URLs at which the cluster publishes what applications need to check its certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Persist)]
 #[record(kind = 0x24)]
 pub struct PublicUrls {
-    /// The address in certificates that are signed now.
+    /// The URL in certificates that are signed now.
     pub current: Option<PublicUrl>,
-    /// The previous address: a manager may have signed a certificate just before it applied the change.
+    /// The previous URL: a manager may have signed a certificate just before it applied the change.
     pub former: Option<PublicUrl>,
 }
 
 impl PublicUrls {
-    /// Returns the addresses that a new certificate may contain, the current one first.
+    /// Returns the URLs that a new certificate may contain, the current one first.
     pub(crate) fn accepted(&self) -> [Option<&PublicUrl>; 2] {
         [self.current.as_ref(), self.former.as_ref()]
     }
 }
 
-/// The state of a cluster that uses the feature.
+/// The state of a cluster that uses the feature `life-cycle`.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x50)]
 pub struct LifeCycleState {
@@ -111,7 +111,7 @@ pub struct LifeCycleState {
     pub operator_lifetime: Option<Lifetime>,
     /// The key type of new issuers, if an admin has set it.
     pub key_type: Option<KeyType>,
-    /// The longest lifetime that the settings or the terms of a token ever allowed.
+    /// The longest lifetime that the cluster's settings or a token's terms ever allowed.
     pub longest_lifetime: Lifetime,
     /// One random value for each compromised manager, oldest first. That manager never received it, so it cannot
     /// compute secrets that are derived from the cluster key and the salt.
@@ -119,7 +119,7 @@ pub struct LifeCycleState {
 }
 
 impl ClusterState {
-    /// Returns the lifetime of a certificate for `role`, unless the terms of its token have another.
+    /// Returns the certificate lifetime for `role`. A token's terms can override it.
     pub fn lifetime_of(&self, role: Role) -> Lifetime {
         let of_operators = self.life_cycle.as_ref().and_then(|state| state.operator_lifetime);
         of_operators.filter(|_| role == Role::Client).unwrap_or_else(|| self.settings.lifetime_of(role))
@@ -132,20 +132,19 @@ impl ClusterState {
         self.life_cycle.as_ref().map_or(now, |state| state.longest_lifetime.max(now))
     }
 
-    /// Returns the longest lifetime that issuers are planned for. Issuers that were shortened no longer sign
-    /// earlier lifetimes.
+    /// Returns the longest leaf lifetime that issuers are planned for. After the issuer lifetime was shortened, earlier and
+    /// longer leaf lifetimes no longer count.
     pub fn signed_lifetime(&self) -> Lifetime {
         self.longest_lifetime()
             .min(Lifetime::from_secs(self.settings.issuer_lifetime.secs() / ISSUER_OVER_LEAF))
     }
 
-    /// Returns the time at which an issuer for nodes that expires at `not_after` is replaced: two of its certificates'
-    /// lifetimes earlier.
+    /// Returns the time at which to replace an issuer for nodes that expires at `not_after`: two leaf lifetimes earlier.
     pub fn issuer_due(&self, not_after: UnixTime) -> UnixTime {
         UnixTime::from_secs(not_after.secs() - 2 * i64::from(self.signed_lifetime().secs()))
     }
 
-    /// Returns the key type of new issuers; `None` if they get that of the issuer that they replace.
+    /// Returns the key type of new issuers; `None` if each inherits the key type of the issuer that it replaces.
     pub fn key_type(&self) -> Option<KeyType> {
         self.life_cycle.as_ref().and_then(|state| state.key_type)
     }
@@ -169,24 +168,24 @@ impl ClusterState {
     }
 }
 
-/// A time at which the cluster's time went back.
+/// A correction that set the cluster's time back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x6a, fixed(from, to))]
 pub struct TimeCorrection {
     pub from: UnixTime,
     pub to: UnixTime,
-    /// The number of its audit record.
+    /// The number of the correction's entry in the audit log.
     pub audit: u64,
 }
 
-/// The value of a row that has a time only.
+/// The value of a row that holds only a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x55, events(at))]
 pub struct Since {
     pub at: UnixTime,
 }
 
-/// The value of a row that has a deadline only. Its encoding is that of [`Since`].
+/// The value of a row that holds only a deadline. Encoded like [`Since`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x55, fixed(at))]
 pub struct Until {

@@ -8,7 +8,7 @@ use certus_pki::Feature;
 use super::{ClusterState, uses};
 use crate::store::{StoreError, View};
 
-/// Returns false for an entry from before `feature`, which is one of the baseline.
+/// Returns false for a log entry from before `feature`, which must be a baseline feature.
 pub fn has(view: &dyn View, feature: Feature) -> Result<bool, StoreError> {
     uses(view, feature)
 }

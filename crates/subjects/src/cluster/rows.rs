@@ -14,9 +14,9 @@ rows! {
     PUBLIC_URLS: PublicUrls = "public urls";
     /// The changes for watchers, by revision.
     CHANGES[u64]: Delta = Table::Changes;
-    /// By the revision at which a single manager continued: the counters before that.
+    /// By the revision at which a single manager resumed: the counters before that revision.
     RESUMED[u64]: Counters = "resumed/";
-    /// By the number of their audit record.
+    /// By the number of the correction's entry in the audit log.
     TIME_CORRECTIONS[u64]: TimeCorrection = "time correction/";
     LAST_BACKUP: Since = "last backup";
 }

@@ -43,7 +43,7 @@ pub fn add_issuer(change_set: &mut ChangeSet<'_>, der: &[u8], by: &SpiffeId) -> 
     Ok(Reply::IssuerAdded { key_hash, revision: change_set.next_revision() })
 }
 
-/// Checks a new issuer: the root that signs now must have signed it, for a sufficient lifetime.
+/// Checks a new issuer: the signing root must have signed it, for a sufficient lifetime.
 pub(crate) fn acceptable_issuer(change_set: &ChangeSet<'_>, der: &[u8]) -> Result<Certificate, Abort> {
     let issuer = parse_certificate("issuer", der)?;
     let authority = issuer.authority_key_id.as_deref().unwrap_or_default();
@@ -140,8 +140,8 @@ pub fn add_service_issuer(
     Ok(ServiceReply::IssuerAdded { key_hash })
 }
 
-/// Remembers the issuer's `former` certificate when it gets a new one: services present the former chain until they
-/// renew.
+/// Records the issuer's `former` certificate when the issuer gets a new one: applications present the previous chain
+/// until they renew.
 fn remember_chains(change_set: &mut ChangeSet<'_>, former: &Certificate) -> Result<(), Abort> {
     remember_issuer_cert(change_set, former);
     let root = ChainRoot { root_id: former.authority_key_id.clone().unwrap_or_default() };

@@ -12,7 +12,7 @@ use crate::limits::ROOT_KEY_SEALED_MAX;
 use crate::nodes::require_grant;
 use crate::roots;
 
-/// Records the key of an issuer. `beside` shows that the root data key has not changed since it sealed a key for nodes.
+/// Records an issuer's sealed key. For a node issuer, `beside` proves that the root data key is unchanged since the sealing.
 pub fn share_key(
     change_set: &mut ChangeSet<'_>,
     key_hash: &Sha256,
@@ -36,7 +36,7 @@ pub fn share_key(
     Ok(())
 }
 
-/// Distrusts an issuer at an admin's request, also one that a restore has lost.
+/// Distrusts an issuer at an admin's request, even if a restore has lost the issuer.
 pub fn distrust(change_set: &mut ChangeSet<'_>, key_hash: &Sha256, by: &SpiffeId) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
     let lost = lost_issuers(change_set.view, change_set.at)?;

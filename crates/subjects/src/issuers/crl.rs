@@ -25,27 +25,27 @@ pub struct ListingCa {
     /// The SHA-256 of the key's SubjectPublicKeyInfo.
     pub key_hash: Sha256,
     pub certificate: Certificate,
-    /// The manager whose issuer it is; `None` for a root.
+    /// The manager that owns the issuer; `None` for a root.
     pub manager: Option<SpiffeId>,
-    /// True if the CA issues certificates for services, not for nodes.
+    /// True if the CA issues certificates for applications, not for nodes.
     pub for_services: bool,
-    /// The CA's revoked certificates that have not expired long ago.
+    /// The CA's revoked certificates, except those that expired long ago.
     pub revoked: Vec<RevokedCert>,
-    /// True if no manager has the CA's key any more, so that its last CRL is final: a former root or a
+    /// True if no manager has the CA's key any more, so that its last CRL is final: a previous root or a
     /// retiring issuer.
     pub is_frozen: bool,
-    /// True for an issuer whose key is in the log. The leader signs its CRLs.
+    /// True for an issuer whose key is in the Raft log. The leader signs its CRLs.
     pub is_shared: bool,
-    /// True if the CA is a root, or an adopted CA. The leader signs its CRLs, which last as long as the CA.
+    /// True if the CA is a root, or an imported CA. The leader signs its CRLs, which last as long as the CA.
     pub is_root: bool,
-    /// For an adopted CA, the highest CRL number from before the adoption.
+    /// For an imported CA, the highest CRL number from before the import.
     pub adopted_after: Option<u64>,
     /// The latest expiry of the CA's valid certificates that may outlive those of nodes.
     pub signed_until: Option<UnixTime>,
 }
 
-/// Returns the CAs that need a CRL at `at`: the trusted roots, the former roots that external clients may
-/// still trust, the issuers whose certificates are accepted, and the adopted CAs.
+/// Returns the CAs that need a CRL at `at`: the trusted roots, the previous roots that external clients may
+/// still trust, the issuers whose certificates are accepted, and the imported CAs.
 /// Empty before the cluster is initialised.
 pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, StoreError> {
     let Some(cluster) = cluster::cluster_state(view)? else { return Ok(Vec::new()) };
@@ -96,14 +96,14 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
 }
 
 fn entries<'a>(revocations: impl Iterator<Item = &'a Revocation>) -> Vec<RevokedCert> {
-    let listed = |one: &Revocation| RevokedCert { serial: one.cert.serial, at: one.at, reason: one.reason };
+    let listed = |entry: &Revocation| RevokedCert { serial: entry.cert.serial, at: entry.at, reason: entry.reason };
     let mut revoked: Vec<RevokedCert> = revocations.map(listed).collect();
     revoked.sort_by_key(|revoked| revoked.serial);
     revoked.dedup_by_key(|revoked| revoked.serial);
     revoked
 }
 
-/// Returns the adopted CAs that have a CRL.
+/// Returns the imported CAs that have a CRL.
 fn adopted_cas(
     view: &dyn View,
     revocations: &[Revocation],
@@ -114,8 +114,8 @@ fn adopted_cas(
         let certificate = parse_stored(Table::Meta, &issuer.der)?;
         let key_hash = certificate.key_hash();
         let (mut listed, signatures) = (Vec::new(), roots::revoked_certs(view)?);
-        for revocation in revocations.iter().filter(|one| one.cert.issuer == key_hash) {
-            // A certificate for the cluster's root is revoked for nodes only, while other programs build chains with it.
+        for revocation in revocations.iter().filter(|entry| entry.cert.issuer == key_hash) {
+            // A certificate for the cluster's root is revoked for nodes only, as long as applications build chains with it.
             let is_listed =
                 adopted_cert(view, &revocation.cert)?.is_some() || signatures.contains(&revocation.cert);
             listed.extend(is_listed.then_some(revocation));
@@ -136,8 +136,8 @@ fn adopted_cas(
     Ok(cas)
 }
 
-/// Returns the root below which chains are built: the signing one, unless a rotation holds them back.
-/// `issuer` is the certificate on record. That of a manager who joined during the rotation has no other root.
+/// Returns the root below which chains are built: the signing root, unless a rotation holds chains below the previous one.
+/// `issuer` is the recorded certificate. The issuer of a manager that joined during the rotation has only the new root.
 pub(crate) fn chain_root(
     view: &dyn View,
     issuer: &[u8],
@@ -152,7 +152,7 @@ pub(crate) fn chain_root(
     }
 }
 
-/// Returns an issuer as the newest root signed it, and the certificates from there to the company's root or to former
+/// Returns an issuer as the newest root signed it, and the certificates from there to the external root CA or to previous
 /// roots. External clients with such a root accept this chain, and no issuer occurs twice in it.
 pub fn issuer_chain(view: &dyn View, issuer_der: &[u8]) -> Result<Vec<Vec<u8>>, StoreError> {
     let rotation = root_rotation(view)?;
@@ -164,7 +164,7 @@ pub fn issuer_chain(view: &dyn View, issuer_der: &[u8]) -> Result<Vec<Vec<u8>>, 
     let mut trusted = roots::distributed_roots(view, &signatures, rotation.as_ref(), now)?;
     let has_signed = |root: &RootRecord, ca: &Certificate| ca.authority_key_id == Some(root.key_id());
     let on_record = parse_stored(Table::Issuers, issuer_der)?;
-    // A rotation signs the issuers for nodes again, and leaves their records as they are.
+    // A rotation re-signs the issuers for nodes, but does not change their records.
     let signing = chain_root(view, issuer_der, now)?.filter(|root| !has_signed(root, &on_record));
     let signed_again = signing.and_then(|root| {
         let mut intermediates = trusted.intermediates.iter();
@@ -172,10 +172,10 @@ pub fn issuer_chain(view: &dyn View, issuer_der: &[u8]) -> Result<Vec<Vec<u8>>, 
     });
     let issuer = signed_again.unwrap_or(&on_record);
     let mut chain = vec![issuer.der.clone()];
-    // A former or undone root counts too: the signing root may be offline.
+    // A previous or undone root counts too: the signing root may be offline.
     let root = roots::all_roots(view)?.into_iter().find(|root| has_signed(root, issuer));
     if let Some(root) = root.and_then(|root| Root::from_der(&root.der).ok()) {
-        // The next rotation keeps the cross-certificate of an undone root only for its own undo.
+        // The next rotation keeps the cross-certificate of an undone root only in case that rotation is undone too.
         if above_undone(view, root.key_id())?.is_some() && trusted.crosses_above(&root).is_empty() {
             let before = rotation.and_then(|rotation| rotation.before).unwrap_or_default();
             trusted.intermediates.extend(before.crosses_above(&root).first().copied().cloned());
@@ -185,7 +185,7 @@ pub fn issuer_chain(view: &dyn View, issuer_der: &[u8]) -> Result<Vec<Vec<u8>>, 
     Ok(chain)
 }
 
-/// Returns the roots that were replaced or undone by plan, and have not expired at `at`.
+/// Returns the roots that a planned rotation replaced or undid, and that have not expired at `at`.
 pub fn former_roots(view: &dyn View, at: UnixTime) -> Result<Vec<RootRecord>, StoreError> {
     let mut former = Vec::new();
     for root in roots::all_roots(view)?.into_iter().filter(|root| !root.active && root.not_after >= at) {
@@ -203,7 +203,7 @@ pub fn above_undone(view: &dyn View, root_id: &[u8]) -> Result<Option<Vec<u8>>, 
 }
 
 /// Returns true if a chain leads from `issuer` to a trusted root through a root that can sign no new CRL: a
-/// [stray one](has_stray_root), or the former root of a rotation while its key is offline.
+/// [stray one](has_stray_root), or the previous root of a rotation while its key is offline.
 pub fn has_unlisted_chain(view: &dyn View, issuer: &IssuerView) -> Result<bool, StoreError> {
     let former = root_rotation(view)?.and_then(|rotation| rotation.replaced);
     let former = former.map(|key| root(view, &key)).transpose()?.flatten();
@@ -213,11 +213,11 @@ pub fn has_unlisted_chain(view: &dyn View, issuer: &IssuerView) -> Result<bool, 
     Ok(offline.is_some_and(|root| signers.contains(&root)) || is_any_stray(view, &signers)?)
 }
 
-/// Returns true if a trusted root has cross-signed one that was undone, or that a restore has lost. The managers had
-/// its key, and other programs accept what it signs for as long as they trust that root.
+/// Returns true if a trusted root has cross-signed a root that was undone, or lost in a restore. The managers had the
+/// stray root's key, and applications accept what it signs for as long as they trust the cross-signing root.
 pub fn has_stray_root(view: &dyn View) -> Result<bool, StoreError> {
     let mut known = BTreeSet::from_iter(roots::all_roots(view)?.iter().map(RootRecord::key_id));
-    // Only the issuers that it has signed tell of a lost root.
+    // A lost root is known only from the issuers that it signed.
     known.extend(ISSUER_CERTS.span().all(view)?.into_iter().map(|cert| cert.root_id));
     is_any_stray(view, &known)
 }
@@ -254,7 +254,7 @@ fn unneeded_crosses(
         // 0.1.0 did not record the cross-certificate.
         let in_bundle = known.iter().filter(|ca| ca.key_hash() == root.key_hash).map(IssuerCert::of);
         let mut crosses = further_certs(view, &root.key_hash)?.into_iter().chain(in_bundle);
-        // The time of the undo is on no record. That of the rotation is.
+        // The time of the undo is not recorded, so use the time of the rotation.
         let (at, reason) = (root.not_after.minus(ROOT_LIFETIME), Reason::CessationOfOperation);
         let cross = crosses.find(|cross| cross.root_id == above && cross.not_after >= now);
         unneeded.extend(cross.map(|cross| (above, RevokedCert { serial: cross.serial, at, reason })));
@@ -283,7 +283,7 @@ fn is_in_use(
     let can_wait = root_rotation(view)?.is_none_or(|rotation| rotation.replaced.is_none());
     for cert in live_service_certs(view, now)? {
         let chain_root = CHAIN_ROOTS.at(cert.cert).get(view)?;
-        if chain_root.is_none_or(|own| own.root_id != root_id) {
+        if chain_root.is_none_or(|chain| chain.root_id != root_id) {
             continue;
         }
         let Some(successor) = &cert.replaced_by else { return Ok(true) };
@@ -297,8 +297,8 @@ fn is_in_use(
     Ok(false)
 }
 
-/// Returns the time of the removal for a manager's next issuer. That has signed only the manager's own certificates, and
-/// nobody has its key, so the root's CRL ends them. Nodes accept it for longer, because a backup of that manager needs it.
+/// Returns the time of the manager's removal if `issuer` was its next issuer. Such an issuer signed only the manager's own
+/// certificates, and its key is gone, so the root's CRL revokes it. Nodes accept it longer: the manager's backup needs it.
 fn removed_before_its_turn(view: &dyn View, issuer: &IssuerView) -> Result<Option<UnixTime>, StoreError> {
     let (Some(cluster), IssuerPurpose::Nodes, false) =
         (cluster::cluster_state(view)?, issuer.purpose, issuer.was_shared)
@@ -307,7 +307,7 @@ fn removed_before_its_turn(view: &dyn View, issuer: &IssuerView) -> Result<Optio
     };
     let owner =
         managers::all_managers(view)?.into_iter().find(|manager| Some(manager.member) == issuer.member);
-    // After its turn, it may have signed certificates that a restore has lost.
+    // After its turn began, the issuer may have signed certificates that a restore has lost.
     let turn = issuer.not_after.minus(cluster.settings.issuer_lifetime);
     let Some(at) = owner.and_then(|owner| owner.removed_at).filter(|at| *at < turn) else { return Ok(None) };
     for cert in CERTS.under(issuer.key_hash).values(view) {
@@ -318,7 +318,7 @@ fn removed_before_its_turn(view: &dyn View, issuer: &IssuerView) -> Result<Optio
     Ok(SERVICE_CERTS.under(issuer.key_hash).is_empty(view)?.then_some(at))
 }
 
-/// Returns every unexpired certificate of the issuers that have ended, with the key identifier of its root.
+/// Returns every unexpired certificate of the retired or distrusted issuers, with the key identifier of its root.
 fn ended_issuer_certs(
     view: &dyn View,
     issuers: &[IssuerView],
@@ -333,7 +333,7 @@ fn ended_issuer_certs(
         let ended_at = removed_before_its_turn(view, issuer)?.or(issuer.ended_at);
         on_record.extend(ended_at.map(|at| (issuer.key_hash, at, reason)));
     }
-    // The time of their distrust is lost with their record.
+    // The restore has lost the time at which these issuers were distrusted.
     let lost_since = journal::restores(view)?.first().map_or(now, |restore| restore.data_at);
     let lost = lost_with_distrusted(view, issuers, now)?.into_iter();
     let lost = lost.map(|issuer| (issuer, lost_since, Reason::KeyCompromise));

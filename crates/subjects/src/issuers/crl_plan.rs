@@ -11,7 +11,7 @@ use super::ListingCa;
 use crate::cluster::ClusterState;
 use crate::limits::PLAN_TOLERANCE;
 
-/// The two lists that a CA signs together.
+/// The two CRLs that a CA signs together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListPlans {
     /// The CRL for the URL in certificates.
@@ -21,10 +21,10 @@ pub struct ListPlans {
     pub long: CrlPlan,
 }
 
-/// Lists are signed again after this, also if nothing was revoked.
+/// The interval at which CRLs are re-signed, even if nothing was revoked.
 const SIGNED_EVERY: Lifetime = Lifetime::from_days(1);
 
-/// The lifetime of the CRL at a distribution point. It covers a weekend without its manager.
+/// The lifetime of the CRL at a distribution point. Covers a manager's outage over a weekend.
 const SHORT_LIFETIME: Lifetime = Lifetime::from_days(3);
 
 /// The short-lived CRL is not served in its last hour, because clocks differ and proxies cache it.
@@ -38,9 +38,9 @@ pub fn plan_lists(ca: &ListingCa, cluster: &ClusterState, previous: Option<u64>,
         true => ca.certificate.not_after.max(now),
     };
     let previous = previous.max(ca.adopted_after);
-    // RFC 5280 5.2.3: CRL numbers only grow. The time ensures that after a restore, which has lost the last number.
+    // RFC 5280 5.2.3: CRL numbers only grow. Using the time ensures that even if a restore has lost the last number.
     let number = u64::try_from(now.secs()).unwrap_or(0).max(previous.map_or(0, |previous| previous + 1));
-    // Java accepts a certificate until the date of its revocation, which clocks that were ahead have set.
+    // Java accepts a certificate until its revocation date, which is in the future if the clocks were ahead.
     let not_from_future = |entry: &RevokedCert| match entry.at > now.plus(PLAN_TOLERANCE) {
         true => RevokedCert { at: now, ..*entry },
         false => *entry,
@@ -57,8 +57,8 @@ pub fn plan_lists(ca: &ListingCa, cluster: &ClusterState, previous: Option<u64>,
     ListPlans { short, long }
 }
 
-/// Returns true if `ca` must replace its long-lived CRL `last`: it lacks a revocation, is a day old or from the future, or would not
-/// outlive the certificates of the next day.
+/// Returns true if `ca` must replace its long-lived CRL `last`: the CRL lacks a revocation, is a day old, is dated in the
+/// future, or would not outlive the certificates of the next day.
 pub fn list_is_due(ca: &ListingCa, cluster: &ClusterState, last: &Crl, now: UnixTime) -> bool {
     let is_old = last.this_update.plus(BACKDATE).plus(SIGNED_EVERY) <= now;
     let needed = now.plus(longest_lifetime(ca, cluster)).plus(SIGNED_EVERY);
@@ -77,7 +77,7 @@ pub fn unlisted<'a>(ca: &'a ListingCa, list: &'a Crl) -> impl Iterator<Item = &'
     ca.revoked.iter().filter(|revoked| list.entry(&revoked.serial).is_none())
 }
 
-/// Returns true if a short list may still be served at `now`.
+/// Returns true if a short-lived CRL may still be served at `now`.
 pub fn short_list_is_usable(short: &Crl, now: UnixTime) -> bool {
     short.next_update.is_some_and(|end| now.plus(SHORT_MARGIN) < end)
 }

@@ -1,4 +1,4 @@
-//! Ends the trust in issuers.
+//! Retires and distrusts issuers.
 
 use certus_pki::{Certificate, Change, Sha256, SpiffeId, UnixTime};
 
@@ -11,7 +11,7 @@ use crate::cluster::replay;
 use crate::decision::{Abort, ChangeSet};
 use crate::tables::Slash;
 
-/// Distrusts the issuers of both purposes that match and that were not ended yet. Returns their keys.
+/// Distrusts the matching issuers of both purposes, unless already retired or distrusted. Returns their key hashes.
 pub fn distrust_matching(
     change_set: &mut ChangeSet<'_>,
     matches: impl Fn(&IssuerView) -> bool,
@@ -26,7 +26,7 @@ pub fn distrust_matching(
     Ok(distrusted)
 }
 
-/// Ends the trust in an issuer.
+/// Retires or distrusts an issuer.
 pub(super) fn end_trust(
     change_set: &mut ChangeSet<'_>,
     issuer: &IssuerView,
@@ -53,7 +53,7 @@ pub(super) fn end_trust(
     Ok(())
 }
 
-/// Records a certificate of an issuer, so that the root's CRL can list it when the issuer ends.
+/// Records a certificate of an issuer, so that the root's CRL can list it once the issuer is retired or distrusted.
 pub fn remember_issuer_cert(change_set: &mut ChangeSet<'_>, certificate: &Certificate) {
     if replay::has_life_cycle(&change_set.cluster) {
         let row = ISSUER_CERTS.at((Slash(certificate.key_hash()), certificate.serial));
@@ -61,7 +61,7 @@ pub fn remember_issuer_cert(change_set: &mut ChangeSet<'_>, certificate: &Certif
     }
 }
 
-/// Records the certificates of an issuer from a time that a restore has lost.
+/// Records the certificates of an issuer that a restore has lost.
 pub fn recover_issuer_certs(
     change_set: &mut ChangeSet<'_>,
     issuer: &Sha256,
@@ -76,8 +76,8 @@ pub fn recover_issuer_certs(
     Ok(())
 }
 
-/// Deletes the shared keys for nodes, because the managers destroy the root data key. The rows stay: older backups have
-/// these keys beside the root's.
+/// Deletes the shared keys of node issuers, because the managers destroy the root data key. The rows stay, because older
+/// backups contain these keys together with the root's key.
 pub(crate) fn unshare_keys_for_nodes(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     for issuer in all_issuers(change_set.view, change_set.at)? {
         if issuer.is_shared && issuer.purpose == IssuerPurpose::Nodes {
@@ -87,7 +87,7 @@ pub(crate) fn unshare_keys_for_nodes(change_set: &mut ChangeSet<'_>) -> Result<(
     Ok(())
 }
 
-/// Distrusts the issuers that a removed manager had, because others may have their keys.
+/// Distrusts a removed manager's issuers for applications, because their keys may be compromised.
 pub fn distrust_service_issuers(
     change_set: &mut ChangeSet<'_>,
     manager: &SpiffeId,

@@ -11,7 +11,7 @@ pub fn issuer(view: &dyn View, key_hash: &Sha256) -> Result<Option<IssuerRecord>
     ISSUERS.at(key_hash).get(view)
 }
 
-/// Returns all issuers, also former ones, by key.
+/// Returns all issuers for nodes, including inactive ones, by key.
 pub fn node_issuers(view: &dyn View) -> Result<Vec<IssuerRecord>, StoreError> {
     ISSUERS.span().all(view)
 }
@@ -21,12 +21,12 @@ pub(crate) fn parse_stored(table: Table, der: &[u8]) -> Result<Certificate, Stor
     Certificate::from_der(der).map_err(broken)
 }
 
-/// Returns the issuers of all managers for services, also former ones, by key.
+/// Returns all managers' issuers for applications, including inactive ones, by key.
 pub(crate) fn service_issuers(view: &dyn View) -> Result<Vec<ServiceIssuer>, StoreError> {
     SERVICE_ISSUERS.span().all(view)
 }
 
-/// Returns the issuer for services with this key identifier: the first 20 bytes of its key's hash (RFC 7093
+/// Returns the issuer for applications with this key identifier: the first 20 bytes of its key's hash (RFC 7093
 /// §2).
 pub fn service_issuer(view: &dyn View, key_id: &[u8]) -> Result<Option<ServiceIssuer>, StoreError> {
     if key_id.len() != 20 {

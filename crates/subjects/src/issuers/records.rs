@@ -21,7 +21,7 @@ pub struct IssuerRecord {
     pub added_at: UnixTime,
 }
 
-/// The end of the trust in an issuer.
+/// The retirement or distrust of an issuer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x52, events(at))]
 pub struct IssuerEnd {
@@ -30,11 +30,11 @@ pub struct IssuerEnd {
     pub distrusted: bool,
 }
 
-/// One certificate of an issuer. Each root that signs the issuer makes another.
+/// One certificate of an issuer. An issuer has a certificate from each root that signed it.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x53, fixed(not_after))]
 pub struct IssuerCert {
-    /// The key identifier of the root that signed it.
+    /// The key identifier of the root that signed the certificate.
     pub root_id: Vec<u8>,
     pub serial: Serial,
     pub not_after: UnixTime,
@@ -51,11 +51,11 @@ impl IssuerCert {
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x74)]
 pub struct SharedKey {
-    /// Empty after the root data key that sealed it was destroyed.
+    /// Empty once the root data key that sealed the private key is destroyed.
     pub sealed: Vec<u8>,
 }
 
-/// A manager's issuer of certificates for services.
+/// A manager's issuer of certificates for applications.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x44, events(added_at), fixed(not_after))]
 pub struct ServiceIssuer {
@@ -66,7 +66,7 @@ pub struct ServiceIssuer {
     pub der: Vec<u8>,
     /// The end of the validity period.
     pub not_after: UnixTime,
-    /// True if the manager may sign with this issuer. False if others may have its key.
+    /// True if the manager may sign with this issuer. False if its key may be compromised.
     pub active: bool,
     pub added_at: UnixTime,
 }

@@ -12,14 +12,14 @@ rows! {
     ISSUER_CERTS[Slash<Sha256>, Serial]: IssuerCert = "issuer cert/";
     ISSUER_ENDS[Sha256]: IssuerEnd = "issuer end/";
     SHARED_KEYS[Sha256]: SharedKey = "shared key/";
-    /// The latest expiry of the certificates that outlive those of nodes.
+    /// The latest expiry of the issuer's certificates that outlive node certificates.
     SIGNED_UNTIL[Sha256]: Until = "signed until/";
-    /// The issuers that their manager has given up.
+    /// The issuers that their manager has abandoned.
     ABANDONED_ISSUERS[Sha256]: Since = "abandoned issuer/";
     /// The abandoned issuers that still sign their CRLs.
     LISTING_ISSUERS[Sha256]: Since = "listing issuer/";
     /// The distrusted issuers whose certificates a restore has lost.
     UNRECORDED_DISTRUSTED[Sha256]: IssuerRef = "unrecorded distrusted/";
-    /// A manager's oldest issuer, and an issuer of that manager that a restore has lost.
+    /// By a manager's oldest issuer, and by an issuer of that manager that a restore has lost.
     LOST_ISSUERS[Sha256, Sha256]: () = "lost issuer/";
 }

@@ -21,9 +21,9 @@ use crate::tables::Slash;
 /// The kind of certificates that an issuer signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IssuerPurpose {
-    /// Certificates with an identity. The issuer is in the bundle.
+    /// Certificates with a SPIFFE ID. The issuer is in the bundle.
     Nodes,
-    /// Certificates with names only.
+    /// Certificates for applications, without a SPIFFE ID.
     Services,
 }
 
@@ -58,27 +58,27 @@ pub struct IssuerView {
     /// The kind of certificates that the issuer signs.
     pub purpose: IssuerPurpose,
     pub state: IssuerState,
-    /// True if a manager signs its revocation lists.
+    /// True if a manager signs the issuer's CRLs.
     pub signs_lists: bool,
-    /// True if its key is in the log. The leader then signs its CRLs, and the compromise of any manager exposes it.
+    /// True if the issuer's key is in the Raft log. The leader then signs its CRLs, and any compromised manager exposes it.
     pub is_shared: bool,
-    /// True if its key has ever been in the log. The compromise of the root then exposes it.
+    /// True if the issuer's key was ever in the Raft log. A compromise of the root then exposes the key.
     pub was_shared: bool,
-    /// The issuer's manager; `None` before the first one has its member number, and for one that a restore
-    /// had lost.
+    /// The issuer's manager; `None` before the first manager has its member number, and for a manager that a restore
+    /// has lost.
     pub manager: Option<SpiffeId>,
     /// The member number of that manager.
     pub member: Option<u64>,
     /// The key of that manager's oldest issuer.
     pub(crate) owner: Option<Sha256>,
-    /// The issuer's certificate on record. Later roots may have signed it again.
+    /// The issuer's recorded certificate. Later roots may have re-signed the issuer.
     pub der: Vec<u8>,
     /// The end of the validity period.
     pub not_after: UnixTime,
     pub added_at: UnixTime,
     /// The time at which the issuer was retired or distrusted; `None` if it is trusted, or has only expired.
     pub ended_at: Option<UnixTime>,
-    /// The latest expiry of its certificates that outlive those of nodes, if it has signed any.
+    /// The latest expiry of the issuer's certificates that outlive node certificates, if there are any.
     pub signed_until: Option<UnixTime>,
 }
 
@@ -89,14 +89,14 @@ impl IssuerView {
     }
 }
 
-/// Returns all issuers, also former ones: first those for nodes, each purpose by key.
+/// Returns all issuers, including inactive ones: first those for nodes, then those for applications, each by key.
 pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, StoreError> {
     let Some(cluster) = cluster::cluster_state(view)? else { return Ok(Vec::new()) };
     let managers = managers::all_managers(view)?;
     let mut all = Vec::new();
     let mut add =
         |purpose, (key_hash, der, not_after, added_at), active: bool, owner: Option<&ManagerRecord>| {
-            // Without a manager it signs nothing, unless no manager has its number yet.
+            // An issuer without a manager signs nothing, unless no manager has a member number yet.
             let removed_at =
                 owner.map_or((!managers.is_empty()).then_some(added_at), |owner| owner.removed_at);
             let abandoned = ABANDONED_ISSUERS.at(key_hash).get(view)?;
@@ -159,9 +159,9 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
 
 /// Returns the issuers whose keys `manager` should share, unless they are in a PKCS#11 token.
 ///
-/// Keys for nodes are sealed like the root's, and so need the root online. A compromise distrusts every shared issuer, so the
-/// one that authenticates the manager stays private. Sharing also waits until an exposed root is replaced, or nodes would
-/// have to renew twice.
+/// Keys of node issuers are sealed like the root's key, so the root must be online. A compromise distrusts every shared
+/// issuer, so the issuer of the manager's own certificate stays private. Sharing also waits until an exposed root is replaced, or
+/// nodes would have to renew twice.
 pub fn keys_to_share(
     view: &dyn View,
     manager: &SpiffeId,
@@ -198,7 +198,7 @@ pub fn shared_key(view: &dyn View, issuer: &Sha256) -> Result<Option<Vec<u8>>, S
     Ok(SHARED_KEYS.at(issuer).get(view)?.map(|key| key.sealed))
 }
 
-/// Returns the latest expiry of an issuer's certificates that outlive those of nodes, if it has signed any.
+/// Returns the latest expiry of an issuer's certificates that outlive node certificates, if there are any.
 pub(crate) fn signed_until(view: &dyn View, issuer: &Sha256) -> Result<Option<UnixTime>, StoreError> {
     Ok(SIGNED_UNTIL.at(issuer).get(view)?.map(|latest| latest.at))
 }
@@ -208,7 +208,7 @@ pub fn further_certs(view: &dyn View, issuer: &Sha256) -> Result<Vec<IssuerCert>
     ISSUER_CERTS.under(Slash(issuer)).all(view)
 }
 
-/// Returns the known certificates of an issuer that have not expired at `now`. The issuer need not be on record.
+/// Returns the known certificates of an issuer that have not expired at `now`. The issuer need not be in the database.
 pub fn issuer_certs(
     view: &dyn View,
     key_hash: &Sha256,
@@ -228,14 +228,13 @@ pub fn issuer_certs(
     Ok(certs)
 }
 
-/// Returns the distrusted issuers that have not expired, and of which only nodes knew the key after a
-/// restore.
+/// Returns the unexpired distrusted issuers that a restore has lost, so that only nodes knew them.
 pub fn unrecorded_distrusted(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerRef>, StoreError> {
     UNRECORDED_DISTRUSTED.span().filter(view, |issuer| issuer.not_after >= now)
 }
 
-/// Returns the issuers that workers have returned in their journals. Each pair has the key of the manager's oldest issuer,
-/// and then the issuer's own.
+/// Returns the issuers that workers have reported from their journals. Each pair has the key hash of the manager's oldest
+/// issuer, and then that of the reported issuer.
 fn returned_issuers(view: &dyn View) -> Result<Vec<(Sha256, Sha256)>, StoreError> {
     let mut lost = Vec::new();
     for row in LOST_ISSUERS.span().keys(view) {
@@ -246,12 +245,12 @@ fn returned_issuers(view: &dyn View) -> Result<Vec<(Sha256, Sha256)>, StoreError
     Ok(lost)
 }
 
-/// Returns the valid issuers that only workers' journals have, each with the key of its manager's oldest issuer.
+/// Returns the valid issuers known only from workers' journals, each with the key hash of its manager's oldest issuer.
 pub fn lost_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<(Sha256, IssuerRef)>, StoreError> {
     let on_record = all_issuers(view, now)?;
     let mut found = Vec::new();
     for (oldest, key_hash) in returned_issuers(view)? {
-        if on_record.iter().all(|one| one.key_hash != key_hash) {
+        if on_record.iter().all(|known| known.key_hash != key_hash) {
             let not_after = issuer_certs(view, &key_hash, now)?.iter().map(|cert| cert.not_after).max();
             found.extend(not_after.map(|not_after| (oldest, IssuerRef { key_hash, not_after })));
         }
@@ -259,33 +258,33 @@ pub fn lost_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<(Sha256, Issue
     Ok(found)
 }
 
-/// Returns the lost issuers that may be a compromised manager's: no trusted issuer on record names their manager.
+/// Returns the lost issuers that may be a compromised manager's: no trusted issuer in the database identifies their manager.
 pub fn lost_without_manager(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerRef>, StoreError> {
     let mut named = all_issuers(view, now)?;
-    named.retain(|one| one.state.is_trusted() && one.manager.is_some());
+    named.retain(|issuer| issuer.state.is_trusted() && issuer.manager.is_some());
     let lost = lost_issuers(view, now)?.into_iter();
     Ok(lost
-        .filter(|(oldest, _)| named.iter().all(|one| one.key_hash != *oldest))
-        .map(|(_, one)| one)
+        .filter(|(oldest, _)| named.iter().all(|known| known.key_hash != *oldest))
+        .map(|(_, issuer)| issuer)
         .collect())
 }
 
-/// Returns the issuers that are not among those `on_record`, and whose manager has a distrusted one. Nodes know none
-/// for services, but a thief has all keys of a manager.
+/// Returns the issuers that are not in `on_record`, and whose manager has a distrusted issuer. Nodes do not know the issuers
+/// for applications, but an attacker has all keys of a manager.
 pub fn lost_with_distrusted(
     view: &dyn View,
     on_record: &[IssuerView],
     now: UnixTime,
 ) -> Result<BTreeSet<Sha256>, StoreError> {
     let mut lost = returned_issuers(view)?;
-    let recorded = on_record.iter().filter(|one| one.implicates_its_manager());
+    let recorded = on_record.iter().filter(|issuer| issuer.implicates_its_manager());
     let mut keys =
-        BTreeSet::from_iter(recorded.flat_map(|one| [one.key_hash, one.owner.unwrap_or(one.key_hash)]));
-    keys.extend(unrecorded_distrusted(view, now)?.iter().map(|one| one.key_hash));
+        BTreeSet::from_iter(recorded.flat_map(|known| [known.key_hash, known.owner.unwrap_or(known.key_hash)]));
+    keys.extend(unrecorded_distrusted(view, now)?.iter().map(|issuer| issuer.key_hash));
     // A manager's oldest issuer changes at each expiry.
     while let Some(place) = lost.iter().position(|(owner, key)| keys.contains(owner) || keys.contains(key)) {
         keys.extend(<[Sha256; 2]>::from(lost.swap_remove(place)));
     }
-    keys.retain(|key| on_record.iter().all(|one| one.key_hash != *key));
+    keys.retain(|key| on_record.iter().all(|known| known.key_hash != *key));
     Ok(keys)
 }

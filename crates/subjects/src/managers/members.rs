@@ -63,7 +63,7 @@ pub fn register(
         let record = ManagerRecord { removed_at: Some(change_set.at), ..former.clone() };
         put(change_set, &record);
     }
-    // The report of a stolen manager that was on no record must not count for its successor.
+    // The compromise report of an unrecorded manager must not apply to its successor.
     if compromise(change_set.view, &registration.node)?.is_some()
         && replay::has(change_set.view, Feature::Journal)?
     {
@@ -90,8 +90,8 @@ pub fn register(
     Ok(Reply::ManagerRegistered { member, revision: change_set.next_revision() })
 }
 
-/// Sets a manager's address. The first manager exists before managers have numbers: the first command of this
-/// kind registers it.
+/// Sets a manager's address. The first manager has no member number at first: its first command of this kind
+/// registers it.
 pub fn set_address(change_set: &mut ChangeSet<'_>, node: &SpiffeId, address: &str) -> Result<Reply, Abort> {
     change_set.require_active(node)?;
     check_address(address)?;
@@ -135,7 +135,7 @@ pub fn remove(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) ->
     end_membership(change_set, node, certs, false, by)
 }
 
-/// Revokes the node of a manager, unless it is the last one.
+/// Revokes the node of a manager, unless it is the last manager.
 pub fn revoke_manager(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -186,7 +186,7 @@ pub fn distrust_issuers(change_set: &mut ChangeSet<'_>, member: u64, by: &Spiffe
     let issuers = if replay::has_life_cycle(&change_set.cluster) {
         let is_own = |issuer: &IssuerView| issuer.member == Some(member);
         let all = issuers::all_issuers(change_set.view, change_set.at)?;
-        // A repetition must spare the keys that were shared since.
+        // A repeated command must not distrust the keys that were shared since.
         let is_first = all.iter().any(|issuer| is_own(issuer) && issuer.ended_at.is_none());
         issuers::distrust_matching(change_set, |issuer| is_own(issuer) || (is_first && issuer.is_shared))?
     } else {

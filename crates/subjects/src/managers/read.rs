@@ -5,12 +5,12 @@ use certus_pki::SpiffeId;
 use super::{COMPROMISES, Compromise, MANAGERS, ManagerRecord};
 use crate::store::{StoreError, View};
 
-/// Returns the response to the compromise of the manager `node`, unless it was admitted again since.
+/// Returns the response to the compromise of the manager `node`, unless that manager has joined again since.
 pub fn compromise(view: &dyn View, node: &SpiffeId) -> Result<Option<Compromise>, StoreError> {
     COMPROMISES.at(node).get(view)
 }
 
-/// Returns all managers, also removed ones, by member number.
+/// Returns all managers, including removed ones, by member number.
 pub fn all_managers(view: &dyn View) -> Result<Vec<ManagerRecord>, StoreError> {
     MANAGERS.span().all(view)
 }

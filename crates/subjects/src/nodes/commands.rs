@@ -39,7 +39,7 @@ pub fn revoke_target(
     }
 }
 
-/// Revokes everything in one revision, so that no watcher sees a part of it.
+/// Revokes a node and its certificates in one revision, so that no watcher sees a partial revocation.
 fn revoke_node(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -50,12 +50,12 @@ fn revoke_node(
         Err(Abort::Refused(why)) if replay::has(change_set.view, Feature::Withdrawals)? => {
             return block_inactive(change_set, node, reason, by, *why);
         }
-        // A person whose login has ended can be blocked too.
+        // An operator whose login has expired can be blocked too.
         Err(Abort::Refused(why))
             if node.role == Role::Client && matches!(*why, Refusal::UnknownNode { .. }) =>
         {
             let record = block_deleted(change_set, node, reason)?;
-            // Its grant is no longer on record.
+            // The operator's grant is no longer in the database, so require an admin.
             require_grant(change_set.view, by, Grant::Admin)?;
             record
         }
@@ -63,7 +63,7 @@ fn revoke_node(
     };
     check_not_last(change_set.view, &record)?;
     let certs = revoke_and_block(change_set, &record, reason)?;
-    // Before the command `Forget`, managers forgot a node by revoking it.
+    // Before the command `Forget` existed, managers deleted a node by revoking it.
     if by.role == Role::Manager
         && !replay::has_life_cycle(&change_set.cluster)
         && replay::has(change_set.view, Feature::ClusterPolicy)?
@@ -74,7 +74,7 @@ fn revoke_node(
     Ok(Reply::Revoked { node: node.clone(), certs, revision: change_set.next_revision() })
 }
 
-/// Blocks a node that is revoked, forgotten or deleted. `why` says which. An id that never was is a typing error.
+/// Blocks a revoked or deleted node; `why` says which. An id that never existed is refused as a typing error.
 fn block_inactive(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -82,9 +82,9 @@ fn block_inactive(
     by: &SpiffeId,
     why: Refusal,
 ) -> Result<Reply, Abort> {
-    // A restore may have lost the end of that block, and the certificates since.
+    // A restore may have lost the removal of an existing block, and the certificates issued since.
     let has_unrecorded = !journal::receipts(change_set.view, Some(node), change_set.at)?.is_empty();
-    // A planned removal has left the token open.
+    // A planned removal leaves the join token usable.
     let has_token =
         !tokens::exposed_tokens(change_set, super::node(change_set.view, node)?.as_slice(), reason)?
             .is_empty();
@@ -106,7 +106,7 @@ fn block_inactive(
     Ok(Reply::Revoked { node: node.clone(), certs, revision: change_set.next_epoch().revision })
 }
 
-/// Revokes one certificate. [`crate::plan_withdrawal`] chooses its node instead where that is needed.
+/// Revokes one certificate. Where necessary, [`crate::plan_withdrawal`] chooses to revoke the whole node instead.
 fn revoke_cert(
     change_set: &mut ChangeSet<'_>,
     cert: &CertId,
@@ -126,7 +126,7 @@ fn revoke_cert(
         return Err(Refusal::AlreadyRevoked { what, since, reason }.into());
     }
     let newest_of = node(change_set.view, &record.node)?.filter(|node| node.newest == *cert);
-    // The thief of an older key may have requested certificates too. The worker itself gets new ones.
+    // An attacker with an older key may have requested application certificates too. The real worker gets new ones.
     if newest_of.is_some() || reason == Reason::KeyCompromise {
         apps::revoke_dependents(change_set, &record.node, reason)?;
     }
@@ -158,7 +158,7 @@ pub fn direct(
     Ok(Reply::Directed { revision: change_set.next_revision() })
 }
 
-/// Ends the right of a worker's previous certificate to renew. The renewal has the audit record.
+/// Stops a worker's previous certificate from renewing. Not audited, because the renewal is in the audit log.
 pub fn confirm_renewal(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -173,7 +173,7 @@ pub fn confirm_renewal(
     Ok(Reply::Done { revision: change_set.next_epoch().revision })
 }
 
-/// Forgets a node. Checks the time again: the node may have renewed since the leader looked.
+/// Deletes a node by policy. Checks the deadline again: the node may have renewed since the leader's check.
 pub fn forget(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -> Result<(), Abort> {
     change_set.require_manager(by)?;
     let holder =
@@ -194,7 +194,7 @@ pub fn forget(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) ->
             end_record(change_set, record, Reason::CessationOfOperation)?;
         }
     }
-    // Rules admit many nodes that never come back, and those that do need no record.
+    // Join rules enrol many nodes that never return, and a returning node needs no record.
     match rules::admission(change_set.view, node)? {
         Some(_) => {
             rules::delete_admission(change_set, record)?;
@@ -206,7 +206,7 @@ pub fn forget(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) ->
     Ok(())
 }
 
-/// Sets an operator's grant. Only clients have grants. The last admin keeps its grant. After a restore, it confirms an admin.
+/// Sets the grant of a client. The last admin keeps its grant. After a restore, this also confirms an admin.
 pub fn set_grant(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -238,7 +238,7 @@ pub fn set_grant(
     }
     change_set.put(NODES.at(node), &NodeRecord { grant, ..record });
     tokens::close_above(change_set, node, grant)?;
-    // She could log in with such a token, and have the former grant again.
+    // The operator could otherwise join with such a token, and regain the previous grant.
     if grant < record.grant && change_set.has_safe_defaults()? {
         let gives_more =
             |token: &_| matches!(token, AnyToken::Node(own) if own.names(node) && own.grant > grant);

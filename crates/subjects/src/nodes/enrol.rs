@@ -131,7 +131,7 @@ pub(crate) fn revoke_replaced(
     Ok(u32::try_from(live.len()).unwrap_or(u32::MAX))
 }
 
-/// Deletes the rows about a node whose id passes to another key, which has `grant`.
+/// Deletes the rows of a node whose id passes to another key. `grant` is that of the new node.
 pub fn release(change_set: &mut ChangeSet<'_>, former: &NodeRecord, grant: Grant) -> Result<(), Abort> {
     delete_deadline(change_set, former)?;
     rules::delete_admission(change_set, former)?;

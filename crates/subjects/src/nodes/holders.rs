@@ -1,4 +1,4 @@
-//! The holders of all kinds: who has a certificate of the cluster, and how each was admitted.
+//! The holders (certificate owners) of all kinds, and how each was enrolled.
 
 use certus_pki::defaults::PODS_FORGOTTEN_AFTER;
 use certus_pki::{CertId, Role, SpiffeId, UnixTime};
@@ -15,7 +15,7 @@ use crate::suspensions::Credential;
 use crate::tables::deadline_and_node;
 use crate::tokens::{AnyToken, Selection, open_tokens, terms, token};
 
-/// The kinds of holders. Exhaustive on purpose: every event must handle a new one.
+/// The kinds of holders. Exhaustive on purpose: every event must handle a new kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HolderKind {
     /// A worker that joined with a token or an approval.
@@ -24,7 +24,7 @@ pub enum HolderKind {
     Pod,
     /// A client.
     Operator,
-    /// A member of the managers.
+    /// A manager that is a Raft member.
     Manager,
     /// A node of role manager that is not a member.
     JoiningManager,
@@ -34,13 +34,13 @@ pub enum HolderKind {
     PodCertificate,
     /// The certificate of a manager's public port.
     ManagerPort,
-    /// A certificate that a worker keeps in files for another program.
+    /// A certificate that a worker keeps in files for an application.
     Program,
     /// The certificate of a workload on one worker.
     Workload,
-    /// A certificate that a person installs and renews.
+    /// A manually issued certificate, which a person installs and renews.
     Manual,
-    /// A certificate of the adopted CA.
+    /// A certificate of the imported CA.
     Adopted,
 }
 
@@ -51,7 +51,7 @@ pub enum Holder {
     Node(HolderKind, NodeRecord),
     /// A certificate whose holder is not a node.
     Service(ServiceCert),
-    /// A certificate of the adopted CA.
+    /// A certificate of the imported CA.
     Adopted(AdoptedCert),
 }
 
@@ -67,7 +67,7 @@ impl Holder {
                     manager.node == node.identity
                         && (manager.removed_at.is_none() || node.state != NodeState::Active)
                 };
-                // The first manager needs no token, and exists before it has a number.
+                // The first manager needs no join token, and exists before it has a member number.
                 let is_member =
                     node.admitted_by.is_none() || managers::all_managers(view)?.iter().any(is_member);
                 if is_member { HolderKind::Manager } else { HolderKind::JoiningManager }
@@ -102,7 +102,7 @@ impl Holder {
                     format!("{} on {} in {entry}", cert.name(), node.id)
                 }
                 ServiceHolder::Workload { node, .. } => format!("{} on {}", cert.name(), node.id),
-                // The name alone means its successor.
+                // The name alone refers to the certificate's successor.
                 ServiceHolder::Manual { .. } if cert.replaced_by.is_some() => {
                     format!("{} with serial {}", cert.name(), cert.cert.serial)
                 }
@@ -121,7 +121,7 @@ impl Holder {
         }
     }
 
-    /// Returns the credential that admitted the holder, if any.
+    /// Returns the credential that enrolled the holder, if any.
     pub fn credential(&self) -> Option<Credential> {
         match self {
             Holder::Node(_, node) => node.admitted_by.map(Credential::Token),
@@ -141,7 +141,7 @@ impl Holder {
         }
     }
 
-    /// Returns the time at which the holder was admitted, or got its certificate.
+    /// Returns the time at which the holder was enrolled, or got its certificate.
     pub fn since(&self) -> UnixTime {
         match self {
             Holder::Node(_, node) => node.admitted_at,
@@ -150,8 +150,8 @@ impl Holder {
         }
     }
 
-    /// Returns the time from which the managers may forget the holder; `None` if they never do, have done so,
-    /// or if its record ends by itself.
+    /// Returns the time from which the managers may delete the holder; `None` if they never do, have done so,
+    /// or if its record expires by itself.
     pub fn forgotten_from(&self, view: &dyn View) -> Result<Option<UnixTime>, StoreError> {
         let Holder::Node(kind, node) = self else { return Ok(None) };
         let expires = || Ok::<_, StoreError>(cert(view, &node.newest)?.map(|cert| cert.not_after));
@@ -159,7 +159,7 @@ impl Holder {
             let stays_blocked =
                 node.state != NodeState::Active && !admission.is_released && !admission.is_pod();
             let Some(end) = expires()?.filter(|_| !stays_blocked) else { return Ok(None) };
-            // A token is void without its creator.
+            // A token is invalid without its creator, so keep the operator until its tokens expire.
             let tokens = if *kind == HolderKind::Operator { open_tokens(view, end)? } else { Vec::new() };
             return Ok(tokens
                 .iter()
@@ -191,11 +191,11 @@ impl Holder {
     }
 }
 
-/// Returns true if `node` is a pod. A sidecar of an earlier version has joined with a token that a manager created,
-/// which managers do for no other worker.
+/// Returns true if `node` is a pod. A sidecar of an earlier version joined with a token that a manager created,
+/// and managers create tokens for no other worker.
 fn is_pod(view: &dyn View, node: &NodeRecord) -> Result<bool, StoreError> {
     let Some(id) = &node.admitted_by else {
-        return Ok(admission(view, &node.identity)?.is_some_and(|one| one.is_pod()));
+        return Ok(admission(view, &node.identity)?.is_some_and(|admission| admission.is_pod()));
     };
     Ok(token(view, id)?.is_some_and(|token| token.role == Role::Worker && token.by.role == Role::Manager))
 }
@@ -209,7 +209,7 @@ pub fn node_holder(view: &dyn View, identity: &SpiffeId) -> Result<Option<Holder
 pub fn holders(view: &dyn View, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
     let Some(cluster) = cluster::cluster_state(view)? else { return Ok(Vec::new()) };
     let mut all = Vec::new();
-    // Each active manager and worker has a deadline, so this reads no revoked ones.
+    // Only active managers and workers have a deadline, so this reads no revoked nodes.
     for row in DUE.span().keys(view) {
         all.extend(node_holder(view, &deadline_and_node(&cluster.name, row?.suffix())?.1)?);
     }
@@ -219,7 +219,7 @@ pub fn holders(view: &dyn View, now: UnixTime) -> Result<Vec<Holder>, StoreError
     Ok(all)
 }
 
-/// Returns the certificates of services and of the adopted CA that are neither revoked nor expired at `now`.
+/// Returns the certificates of applications and of the imported CA that are neither revoked nor expired at `now`.
 pub fn holders_except_nodes(view: &dyn View, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
     let mut all = Vec::from_iter(live_service_certs(view, now)?.into_iter().map(Holder::Service));
     let adopted =

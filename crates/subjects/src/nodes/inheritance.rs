@@ -1,4 +1,4 @@
-//! Reads what a token that replaces a node keeps of that node.
+//! Reads what a replacement token inherits from the node that it replaces.
 
 use certus_pki::{Grant, Role, San, SpiffeId, UnixTime};
 
@@ -8,18 +8,18 @@ use crate::store::{StoreError, View};
 use crate::tokens::{CreateToken, Terms, terms_and_names};
 use crate::{cluster, journal, roots};
 
-/// The names, terms and grant that pass from a node to its replacement.
+/// The SANs, terms and grant that pass from a node to its replacement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inheritance {
-    /// The names that the node would get at its next renewal.
+    /// The SANs that the node would get at its next renewal.
     pub sans: Vec<San>,
     pub terms: Terms,
-    /// The grant of an operator who could have kept it. A revocation, the end of a login by a rule and a restore each take
-    /// a grant away, so an admin must give it anew.
+    /// The operator's grant, if it would have lasted. A revocation, the expiry of a login by a join rule, and a restore each
+    /// remove a grant, so an admin must give it again.
     pub grant: Option<Grant>,
 }
 
-/// Returns what `create` keeps of the node that it replaces. That is never more than its creator could give by name.
+/// Returns what `create` inherits from the node that it replaces. Never more than the token's creator could give explicitly.
 pub fn inheritance(view: &dyn View, at: UnixTime, create: &CreateToken) -> Result<Inheritance, StoreError> {
     let (Some(id), Some(cluster)) =
         (create.id.clone().filter(|_| create.replace), cluster::cluster_state(view)?)

@@ -1,5 +1,5 @@
-//! Paged lists. A filter without an index reads a limited number of rows for each page, so a page with a
-//! cursor may be short or even empty.
+//! Paged lists of nodes and certificates. A filter without an index reads a limited number of rows for each page, so a page
+//! with a cursor may be short or even empty.
 
 use certus_pki::{NodeId, Role, Serial, SerialPart, Sha256, SpiffeId, UnixTime};
 
@@ -23,7 +23,7 @@ pub struct NodeFilter {
     pub active: bool,
     /// Only revoked nodes.
     pub revoked: bool,
-    /// Without nodes that the managers removed by themselves
+    /// Excludes nodes that the managers deleted automatically
     /// ([`Policy::forget_after`](crate::settings::Policy::forget_after)).
     pub without_forgotten: bool,
 }
@@ -104,7 +104,7 @@ impl CertFilter {
 
     /// Returns true if the filter matches `record`, the newest certificate of `node`.
     fn matches_newest(&self, record: &CertRecord, node: &NodeRecord) -> bool {
-        // Clients renew only when they are used, so an expired one is normal.
+        // Clients renew only when they are used, so an expired client certificate is normal.
         let is_missed =
             record.revoked.is_none() && node.state == NodeState::Active && node.identity.role != Role::Client;
         self.matches(record) && self.live_at.is_none_or(|at| is_missed || record.is_live(at))
@@ -196,7 +196,7 @@ pub fn list_certs(
         let wanted = filter.matches(&record) && (!filter.newest || filter.matches_current(view, &record)?);
         Ok(wanted.then_some(record))
     })?;
-    // Callers take the first certificate of a node for the one that it uses.
+    // Callers assume that a node's first certificate is the one in use.
     if let Some(last) = found.items.last().filter(|_| filter.newest && filter.has_all_valid()) {
         let newest = node(view, &last.node)?.map(|node| node.newest);
         found.items.sort_by_key(|cert| Some(cert.cert) != newest);
@@ -235,8 +235,7 @@ fn expired_page(
     Ok(Some(Page { items: page.items, next: Some(Cursor(next)) }))
 }
 
-/// The first byte of cursors within this part. Other cursors begin with a time, whose first byte is never
-/// zero.
+/// The first byte of the cursors of `expired_page`. Other cursors begin with a time, whose first byte is never zero.
 const ENDED: u8 = 0;
 
 /// Returns the certificates with this serial, one for each issuer that used it. By I5 there is at most one.
@@ -271,7 +270,7 @@ pub fn certs_like(view: &dyn View, part: &SerialPart, limit: usize) -> Result<Ve
 }
 
 /// Returns the results of `select` for the managers and workers whose renewal deadline is before `before`,
-/// longest overdue first. At most `limit` results; nodes without one do not count. Clients have no deadline:
+/// longest overdue first. At most `limit` results; nodes without a result do not count. Clients have no deadline:
 /// they renew when they are used.
 pub fn due<T>(
     view: &dyn View,
@@ -293,7 +292,7 @@ pub fn due<T>(
 
 /// Returns the rows of the nodes with this role and id prefix. The keys of `rows` begin with a node.
 fn spans_of_nodes<K, V>(rows: Rows<K, V>, role: Option<Role>, prefix: Option<&str>) -> Vec<Span<V>> {
-    let roles = Role::ALL.into_iter().filter(|own| role.is_none_or(|role| role == *own));
+    let roles = Role::ALL.into_iter().filter(|candidate| role.is_none_or(|role| role == *candidate));
     let mut spans =
         Vec::from_iter(roles.map(|role| rows.under((Slash(role.as_str()), prefix.unwrap_or_default()))));
     spans.sort_by(|first, second| first.from.cmp(&second.from));

@@ -35,7 +35,7 @@ pub(crate) struct NewJoin {
     pub(crate) origin: TokenId,
     pub(crate) grant: Grant,
     pub(crate) replaces: Option<NodeRecord>,
-    /// The block that its token ends.
+    /// The block that the join token removes.
     pub(crate) ends: Option<Block>,
 }
 
@@ -76,19 +76,19 @@ pub struct RenewRequest {
 
 /// Plans the certificate of a joining node at `at`.
 ///
-/// The token determines role, names and grant, and the id if it names one. If the same token and key were
+/// The token determines role, SANs and grant, and the id if it names one. If the same token and key were
 /// used before, the reply is the certificate issued then, as long as it is valid, even if the token has
 /// expired or has no uses left. A revoked key is refused with every token, and a token for a node that was
-/// revoked after its creation does not admit that node again (I10). Nor does a token give more than its
-/// creator may give by now.
+/// revoked after the token's creation does not enrol that node again (I10). Nor does a token give more than its
+/// creator may give now.
 pub fn plan_join(
     view: &dyn View,
     at: UnixTime,
     request: &JoinRequest,
 ) -> Result<Result<IssueDecision, Refusal>, StoreError> {
     let planned = initialised_cluster(view).and_then(|cluster| {
-        // Applying the entry does not repeat these checks, so nodes that an older version admitted stay
-        // admitted (I2).
+        // Applying the entry does not repeat these checks, so nodes that an older version enrolled stay
+        // enrolled (I2).
         let token = token_with_secret(view, request)?;
         if token.revoked_at.is_none()
             && let Some(at) = AnyToken::Node(token.clone()).withdrawn_since(view)?
@@ -116,10 +116,10 @@ pub fn plan_join(
 
 /// Plans the certificate of a renewing node at `at`.
 ///
-/// A node renews with its newest certificate, or with the one with which it requested the newest, so that a
-/// lost response does not lock it out. That ends when the node has stored the newest. An older certificate is refused: its key then exists in a second
-/// place. The certificate used becomes the previous one of the new certificate. If both holders of a copied
-/// key renew, one of them is therefore refused at its next renewal and is noticed.
+/// A node renews with its newest certificate. Until it has stored the newest, it may also use the certificate with which it
+/// requested the newest, so that a lost response does not lock it out. An older certificate is refused, because its key must
+/// have been copied. The certificate used becomes the node's previous certificate. So if both owners of a copied
+/// key renew, one of them is refused at its next renewal, which reveals the copy.
 ///
 /// The certificate may have expired within [`read::recovery_window`]: a node that was off for long must be
 /// able to return. Managers authenticate it by its recorded key ([`crate::last_certs`]). The previous
@@ -180,7 +180,7 @@ pub(super) fn planned_join(
         return Err(block.refusal().into());
     }
     if let Some(holder) = holder.as_ref().filter(|_| !is_free) {
-        // An approval does not take an id away from a key that got its certificate later.
+        // An approval does not take an id away from a key that got its certificate after the approval.
         let is_outdated = origin.is_some_and(|origin| origin.replaces != holder.newest);
         check_replacement(view, holder, &token, is_outdated, &request.public_key)?;
     }
@@ -207,7 +207,7 @@ pub(super) fn planned_renewal(
     Ok(renewal)
 }
 
-/// Decides on a renewal whose caller has shown the token that it may need.
+/// Decides on a renewal whose caller has presented a JWT, if the node needs one.
 pub(crate) fn renew_with_proof(
     view: &dyn View,
     cluster: &ClusterState,
@@ -220,7 +220,7 @@ pub(crate) fn renew_with_proof(
     let node = super::node(view, &request.node)?.ok_or_else(unknown)?;
     let deny = |why| Refusal::RenewalRefused { node: request.node.clone(), why };
     if let NodeState::Revoked { at, reason } = node.state {
-        // A forgotten worker was not revoked by an operator, so it may request approval.
+        // A worker deleted by policy was not revoked by an operator, so it may request approval.
         if replay::has_life_cycle(cluster)
             && is_forgotten(view, &node.identity)?
             && let Some(newest) = cert(view, &node.newest)?.filter(|newest| newest.revoked.is_none())
@@ -240,7 +240,7 @@ pub(crate) fn renew_with_proof(
     if window.is_some_and(|window| at > from.not_after.plus(window)) {
         return Err(deny(RenewalDenied::CertExpired { not_after: from.not_after }).into());
     }
-    // Nodes have forgotten the revocation of an expired certificate.
+    // Nodes no longer keep the revocation of an expired certificate.
     if from.not_after < at && node.identity.role == Role::Worker {
         check_approved(view, cluster)?;
     }
@@ -249,7 +249,7 @@ pub(crate) fn renew_with_proof(
         return Err(deny(RenewalDenied::OutdatedCert { newest_at: newest.issued_at }).into());
     }
     let key_hash = request.public_key.hash();
-    // The node has rejected that certificate, and asks again.
+    // The node has rejected a certificate that is not valid yet, and asks again.
     let is_mistimed = key_hash == newest.key_hash && cluster::is_from_future(&newest.der, at);
     if key_hash == newest.key_hash && newest.is_live(at) && !is_mistimed {
         return Ok(Renewal::Existing(Box::new(newest)));
@@ -272,8 +272,8 @@ pub(crate) fn renew_with_proof(
     Ok(Renewal::New(Box::new(NewRenewal { plan, node })))
 }
 
-/// Refuses a worker's expired certificate if a newer one was issued since, which is still valid. Managers are exempt:
-/// nobody could approve them if all of them had lost an answer.
+/// Refuses a worker's expired certificate if a newer certificate is still valid. Managers are exempt:
+/// nobody could approve them if all of them had lost a response.
 fn check_expired_is_newest(
     view: &dyn View,
     node: &NodeRecord,
@@ -292,7 +292,7 @@ fn check_expired_is_newest(
     Ok(())
 }
 
-/// Returns true if a new period begins at `at` for the node's number of certificates.
+/// Returns true if the window that limits the node's number of certificates has ended at `at`.
 pub(crate) fn window_is_over(node: &NodeRecord, cluster: &ClusterState, at: UnixTime) -> bool {
     at >= node.window_from.plus(cluster.lifetime_of(node.identity.role))
 }
@@ -340,7 +340,7 @@ fn check_token(token: &TokenRecord, at: UnixTime, role: Role, id: &NodeId) -> Re
     Ok(())
 }
 
-/// Checks that an id keeps its key lineage, unless the token permits a replacement.
+/// Checks that an id in use passes to a new key only by a token that permits the replacement.
 fn check_replacement(
     view: &dyn View,
     holder: &NodeRecord,

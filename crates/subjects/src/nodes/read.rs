@@ -26,7 +26,7 @@ pub fn revocations_from(
 /// Returns the node with this identity.
 pub fn node(view: &dyn View, identity: &SpiffeId) -> Result<Option<NodeRecord>, StoreError> {
     let record = NODES.at(identity).get(view)?;
-    // The key does not contain the cluster's name.
+    // The row's key does not contain the cluster's name.
     Ok(record.filter(|record| record.identity == *identity))
 }
 
@@ -35,12 +35,12 @@ pub fn cert(view: &dyn View, id: &CertId) -> Result<Option<CertRecord>, StoreErr
     CERTS.at(id).get(view)
 }
 
-/// Returns the revocation of a certificate, also of one that is on no record.
+/// Returns the revocation of a certificate, even if the certificate is not in the database.
 pub fn revocation(view: &dyn View, cert: &CertId) -> Result<Option<Revocation>, StoreError> {
     REVOKED.at(cert).get(view)
 }
 
-/// Returns true if the managers removed the node by themselves: [`Policy::forget_after`].
+/// Returns true if the managers deleted the node automatically: [`Policy::forget_after`].
 pub fn is_forgotten(view: &dyn View, identity: &SpiffeId) -> Result<bool, StoreError> {
     FORGOTTEN.at(identity).exists(view)
 }
@@ -79,12 +79,12 @@ pub fn live_certs(view: &dyn View, identity: &SpiffeId, at: UnixTime) -> Result<
     Ok(live)
 }
 
-/// Returns the last certificate that was recorded for `identity`, also if its node is deleted.
+/// Returns the last certificate that was recorded for `identity`, even if its node is deleted.
 pub fn last_cert_of(view: &dyn View, identity: &SpiffeId) -> Result<Option<CertId>, StoreError> {
     CERTS_BY_NODE.under(Nul(identity)).keys(view).try_fold(None, |_, row| row?.cert().map(Some))
 }
 
-/// Returns the grant that is needed to admit a node of this role.
+/// Returns the grant that is needed to enrol a node of this role.
 pub(crate) fn grant_to_admit(role: Role) -> Grant {
     match role {
         Role::Worker => Grant::Operate,

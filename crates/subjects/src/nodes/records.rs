@@ -13,7 +13,7 @@ pub struct NodeRecord {
     pub grant: Grant,
     /// The node's state: active or revoked.
     pub state: NodeState,
-    /// DNS names and addresses for its certificates.
+    /// The SANs of the node's certificates.
     pub sans: Vec<San>,
     pub newest: CertId,
     /// The certificate with which the newest was requested; `None` after a join. It can still renew, so that
@@ -87,7 +87,7 @@ pub enum IssueReason {
     Joined = 2,
     /// A renewal.
     Renewed = 3,
-    /// Unknown: the certificate was seen and revoked after a restore, and its content is not on record.
+    /// Unknown: the certificate was seen and revoked after a restore, and its content is not in the database.
     Unrecorded = 50,
 }
 

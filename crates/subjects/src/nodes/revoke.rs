@@ -1,4 +1,4 @@
-//! Revokes nodes. Every event that does so is made of these steps.
+//! Revokes nodes. Every event that revokes a node uses these functions.
 
 use certus_pki::{CertId, Change, Directive, Reason, Role, SpiffeId};
 
@@ -21,7 +21,7 @@ pub fn revoke_and_block(
     revoke_and_block_all(change_set, std::slice::from_ref(record), reason)
 }
 
-/// Revokes nodes, blocks them, and closes their join tokens. A person loses her other ids too.
+/// Revokes nodes, blocks them, and closes their join tokens. A person's other ids are revoked too.
 pub fn revoke_and_block_all(
     change_set: &mut ChangeSet<'_>,
     records: &[NodeRecord],
@@ -30,7 +30,7 @@ pub fn revoke_and_block_all(
     let mut certs = revoke_nodes(change_set, records, reason)?;
     tokens::close_join_tokens(change_set, records, reason)?;
     for record in records {
-        // This is how timers clear away pods that have ended. A StatefulSet uses the id again.
+        // Timers clean up terminated pods this way. Their ids stay unblocked, because a StatefulSet reuses them.
         let has_ended = reason == Reason::CessationOfOperation
             && Holder::of_node(change_set.view, record.clone())?.kind() == HolderKind::Pod
             && cert(change_set.view, &record.newest)?.is_some_and(|newest| newest.not_after < change_set.at);
@@ -104,7 +104,7 @@ pub(crate) fn revoke_blocked(change_set: &mut ChangeSet<'_>, block: &Block) -> R
     Ok(certs)
 }
 
-/// Revokes nodes for a reason that is not their own. Those that a rule has admitted may come back by a rule.
+/// Revokes nodes that are not themselves at fault. Nodes that a join rule enrolled may enrol by a rule again.
 pub fn revoke_without_blame(change_set: &mut ChangeSet<'_>, records: &[NodeRecord]) -> Result<(), Abort> {
     let reason = Reason::PrivilegeWithdrawn;
     revoke_nodes(change_set, records, reason)?;
@@ -118,7 +118,7 @@ pub fn revoke_without_blame(change_set: &mut ChangeSet<'_>, records: &[NodeRecor
     Ok(())
 }
 
-/// Records that a node no longer belongs to the cluster, and revokes what it requested for others.
+/// Marks a node as revoked, and revokes the certificates that it requested for applications.
 pub(super) fn end_record(
     change_set: &mut ChangeSet<'_>,
     record: &NodeRecord,

@@ -1,4 +1,4 @@
-//! Protects operators: no operator replaces another with a higher grant, and one admin always remains.
+//! Checks permissions. No operator replaces another with a higher grant, and one admin always remains.
 
 use certus_pki::{Grant, Role, SpiffeId};
 
@@ -51,7 +51,7 @@ pub(crate) fn check_replaced(
     if grant < holder.grant { check_not_last(view, holder) } else { Ok(()) }
 }
 
-/// Refuses `by` if it has less than the grant `needed` now.
+/// Refuses `by` if its current grant is below `needed`.
 pub fn require_grant(view: &dyn View, by: &SpiffeId, needed: Grant) -> Result<(), Abort> {
     let has = grant_of(view, by)?;
     if has >= needed {
@@ -61,7 +61,7 @@ pub fn require_grant(view: &dyn View, by: &SpiffeId, needed: Grant) -> Result<()
     Err(Refusal::NotPermitted { by: by.clone(), why }.into())
 }
 
-/// Refuses `by`, who has the grant `needed` on record, if that must be confirmed since a restore.
+/// Refuses `by` if its recorded grant `needed` still awaits confirmation after a restore.
 pub(crate) fn check_confirmed(view: &dyn View, by: &SpiffeId, needed: Grant) -> Result<(), Abort> {
     if needed == Grant::Admin && journal::acting_grant(view, by)? < needed {
         return Err(Refusal::from(RuleRefusal::Unconfirmed { admin: by.clone() }).into());
@@ -69,8 +69,8 @@ pub(crate) fn check_confirmed(view: &dyn View, by: &SpiffeId, needed: Grant) -> 
     Ok(())
 }
 
-/// Refuses to revoke the last manager or the last admin: the cluster could not be repaired without one. An admin
-/// whom a rule has admitted ends with its certificate, so it is no substitute for one who stays. Nor is one who is unconfirmed since a restore.
+/// Refuses to revoke the last manager or the last admin: the cluster could not be repaired without one. An admin enrolled by
+/// a join rule expires with its certificate, so is no substitute for a permanent admin. Nor is one unconfirmed after a restore.
 pub(crate) fn check_not_last(view: &dyn View, node: &NodeRecord) -> Result<(), Abort> {
     let what = match (node.identity.role, node.grant) {
         (Role::Manager, _) => "manager",
@@ -81,7 +81,7 @@ pub(crate) fn check_not_last(view: &dyn View, node: &NodeRecord) -> Result<(), A
         "manager" => other.identity.role == Role::Manager,
         _ => other.grant == Grant::Admin,
     };
-    let is_by_rule = |node: &NodeRecord| rules::admission(view, &node.identity).map(|one| one.is_some());
+    let is_by_rule = |node: &NodeRecord| rules::admission(view, &node.identity).map(|found| found.is_some());
     let is_held = |node: &NodeRecord| journal::is_unconfirmed(view, node);
     for other in NODES.span().values(view) {
         let other = other?;

@@ -24,5 +24,5 @@ rows! {
     REVOKED_BY_EXPIRY[UnixTime, CertId]: Revocation = "revocation/";
 }
 
-/// The hash that no token has.
+/// A hash that no token has. Marks revoked keys in `CERTS_BY_KEY`.
 pub(crate) const REVOKED_KEY: Sha256 = Sha256::from_bytes([0; 32]);

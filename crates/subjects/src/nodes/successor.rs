@@ -13,7 +13,7 @@ pub enum Successor {
     Has(CertRecord),
     /// The holder has no valid certificate: it was revoked, or replaced by a node with another key.
     Revoked { at: UnixTime, reason: Reason },
-    /// The certificate is not on record.
+    /// The certificate is not in the database.
     Unknown,
 }
 
@@ -26,7 +26,7 @@ pub fn successor(view: &dyn View, id: &CertId) -> Result<Successor, StoreError> 
     let newest = CERTS.at(node.newest).required(view)?;
     let revoked = match node.state {
         NodeState::Revoked { at, reason } => Some((at, reason)),
-        // The node was replaced: older certificates belong to the former one.
+        // The node was replaced: older certificates belong to its predecessor.
         NodeState::Active if given.issued_at < node.admitted_at => {
             Some((node.admitted_at, Reason::Superseded))
         }

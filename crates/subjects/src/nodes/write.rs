@@ -7,7 +7,7 @@ use crate::cluster::replay;
 use crate::decision::ChangeSet;
 
 impl ChangeSet<'_> {
-    /// Revokes one certificate, also for watchers.
+    /// Revokes one certificate, and notifies watchers.
     pub fn revoke(&mut self, record: &CertRecord, reason: Reason) -> CertId {
         let cert = record.cert;
         let at = self.at;
@@ -20,7 +20,7 @@ impl ChangeSet<'_> {
         cert
     }
 
-    /// Records the revocation of a certificate of any kind, also for watchers.
+    /// Records the revocation of a certificate of any kind, and notifies watchers.
     pub fn put_revocation(&mut self, revocation: Revocation) {
         self.put(REVOKED.at(revocation.cert), &revocation);
         if replay::has_life_cycle(&self.cluster) {

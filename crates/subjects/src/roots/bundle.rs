@@ -14,7 +14,7 @@ pub fn bundle(view: &dyn View) -> Result<Option<Bundle>, StoreError> {
     bundle_at(view, UnixTime::NO_END)
 }
 
-/// Like [`bundle`], and keeps what has not expired at `now`: the cluster's time may be ahead.
+/// Like [`bundle`], but keeps what has not expired at `now`: the cluster's time may be ahead.
 pub fn bundle_at(view: &dyn View, now: UnixTime) -> Result<Option<Bundle>, StoreError> {
     let Some(mut cluster) = cluster::cluster_state(view)? else { return Ok(None) };
     cluster.last_at = cluster.last_at.min(now);

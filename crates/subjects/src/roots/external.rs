@@ -1,6 +1,6 @@
-//! Reads how the cluster's chains lead to a company's root, and which names the company permits.
+//! Reads how the cluster's chains lead to an external root CA.
 //!
-//! The record of a rotation never contains a company's certificates. They are added to the roots that nodes get.
+//! The record of a rotation never contains the external CA's certificates. They are added to the roots that nodes get.
 
 use certus_pki::{CertId, Certificate, Sha256, TrustedRoots, UnixTime};
 
@@ -14,33 +14,33 @@ use crate::journal::{Withdrawal, about};
 use crate::limits::CROSS_CERTIFICATES_MAX;
 use crate::store::{StoreError, View};
 
-/// The signature that matters now, and its state.
+/// The external root CA's current signature, and its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Company {
     pub state: CompanyState,
     /// The signature in use, or else the last one.
     pub signature: RootSignature,
-    /// True while a rotation waits for the company. An expiry does not end that: the clock may be wrong.
+    /// True while a rotation waits for the external CA, even after the signature has expired: the clock may be wrong.
     pub is_awaited: bool,
 }
 
-/// The way in which chains lead to the company's root.
+/// The way in which chains lead to the external root CA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompanyState {
-    /// The company has signed the signing root.
+    /// The external CA has signed the signing root.
     Signed,
-    /// A rotation waits for the company to sign the new root. Until then, chains stay below the former one.
+    /// A rotation waits for the external CA to sign the new root. Until then, chains stay below the previous root.
     Awaited,
-    /// Cross-certificates lead to a former root that the company has signed.
+    /// Cross-certificates lead to a previous root that the external CA has signed.
     ThroughFormerRoot,
-    /// No chain leads there: the company has signed only other roots, or has revoked its signature.
+    /// No chain leads to the external CA: it has signed only other roots, or has revoked its signature.
     Missing,
-    /// No chain leads there: the signature has expired.
+    /// No chain leads to the external CA: the signature has expired.
     Expired,
 }
 
 impl Company {
-    /// Returns true if programs with only the company's root accept the cluster's certificates.
+    /// Returns true if applications that trust only the external root CA accept the cluster's certificates.
     pub fn is_presented(&self) -> bool {
         !matches!(self.state, CompanyState::Missing | CompanyState::Expired)
     }
@@ -60,7 +60,7 @@ impl Company {
             None => signing_root(view)?.map(|root| root.key_hash),
         };
         let (state, signature) = of(signing)
-            .map(|own| (CompanyState::Signed, own))
+            .map(|found| (CompanyState::Signed, found))
             .or_else(|| Some((CompanyState::Awaited, of(rotation?.replaced)?)))
             .or_else(|| Some((CompanyState::ThroughFormerRoot, above(&usable, rotation?, now)?.1)))
             .unwrap_or((CompanyState::Missing, newest));
@@ -70,7 +70,7 @@ impl Company {
     }
 }
 
-/// Returns the nearest signature of a former root that has room for the cross-certificates below it, with their number.
+/// Returns the nearest signature of a previous root with room for the cross-certificates below it, and their number.
 fn above<'a>(
     signatures: &'a [RootSignature],
     rotation: &RootRotation,
@@ -85,7 +85,7 @@ fn above<'a>(
     })
 }
 
-/// Returns true if chains lead to the company through former roots, and one more root would not fit.
+/// Returns true if chains lead to the external CA through previous roots, and one more root would not fit.
 pub fn rotation_loses_company(view: &dyn View, now: UnixTime) -> Result<bool, StoreError> {
     let company = company(view, now)?.filter(|company| company.state == CompanyState::ThroughFormerRoot);
     let Some((company, rotation)) = company.zip(root_rotation(view)?) else { return Ok(false) };
@@ -103,7 +103,7 @@ pub fn root_signatures(view: &dyn View) -> Result<Vec<RootSignature>, StoreError
     Ok(signatures_on_record(view)?.installed)
 }
 
-/// Returns true if an admin has said that the company revoked the certificate with this fingerprint.
+/// Returns true if an admin has reported that the external CA revoked the certificate with this fingerprint.
 pub fn is_signature_revoked(view: &dyn View, id: &Sha256) -> Result<bool, StoreError> {
     REVOKED_SIGNATURES.at(id).exists(view)
 }
@@ -117,7 +117,7 @@ pub(crate) fn revoked_certs(view: &dyn View) -> Result<Vec<CertId>, StoreError> 
     Ok(certs)
 }
 
-/// Returns the adopted CA that has made this signature, if the managers publish its CRL.
+/// Returns the imported CA that has made this signature, if the managers publish its CRL.
 pub fn adopted_signer(
     view: &dyn View,
     signature: &RootSignature,
@@ -136,12 +136,12 @@ fn unrevoked<'a>(
     Ok(left)
 }
 
-/// Returns the signatures that the company's programs accept, also those that were renewed or removed.
+/// Returns the signatures that the external CA's relying parties accept, including renewed and removed ones.
 pub fn valid_signatures(view: &dyn View, now: UnixTime) -> Result<Vec<RootSignature>, StoreError> {
     unrevoked(view, signatures_on_record(view)?.iter().filter(|signature| signature.is_live(now)))
 }
 
-/// Returns the valid signatures that the company should revoke: those of roots through which no chain leads to it.
+/// Returns the valid signatures that the external CA should revoke, because no chain uses them.
 pub fn unneeded_signatures(view: &dyn View, now: UnixTime) -> Result<Vec<RootSignature>, StoreError> {
     let mut all = valid_signatures(view, now)?;
     if let Some(company) = company(view, now)? {
@@ -152,7 +152,7 @@ pub fn unneeded_signatures(view: &dyn View, now: UnixTime) -> Result<Vec<RootSig
     Ok(all)
 }
 
-/// Returns true if `root` was replaced as compromised, also in the time that a restore has lost.
+/// Returns true if `root` was replaced as compromised, even if a restore has lost that rotation.
 pub fn is_stolen_root(view: &dyn View, root: &Sha256) -> Result<bool, StoreError> {
     let stolen = Withdrawal::RootEnded { root: *root, is_stolen: true };
     let has_ended = super::root(view, root)?.is_some_and(|record| !record.active);
@@ -171,14 +171,14 @@ pub fn unnoticed_expiries(view: &dyn View, now: UnixTime) -> Result<Vec<(Sha256,
     Ok(found)
 }
 
-/// Returns the state of a signature, as the journal has it.
+/// Returns the state of a signature as a journal entry.
 pub(crate) fn journal_entry(view: &dyn View, id: &Sha256) -> Result<Option<Withdrawal>, StoreError> {
     let all = signatures_on_record(view)?;
-    let signature = all.iter().find(|one| one.id() == *id).cloned();
+    let signature = all.iter().find(|known| known.id() == *id).cloned();
     Ok(signature.map(|signature| Withdrawal::Signature { signature, is_installed: all.is_installed(id) }))
 }
 
-/// Returns the state at `now`; `None` if the cluster is below no company.
+/// Returns the state at `now`; `None` if no signature of an external root CA is installed.
 pub fn company(view: &dyn View, now: UnixTime) -> Result<Option<Company>, StoreError> {
     let signatures = root_signatures(view)?;
     if signatures.is_empty() {
@@ -187,7 +187,7 @@ pub fn company(view: &dyn View, now: UnixTime) -> Result<Option<Company>, StoreE
     Company::select(view, &signatures, root_rotation(view)?.as_ref(), now)
 }
 
-/// Returns the new root of a rotation, until other programs have loaded its CRL.
+/// Returns the new root of a rotation, until applications have loaded its CRL.
 pub fn root_awaiting_lists(view: &dyn View) -> Result<Option<Sha256>, StoreError> {
     let Some(rotation) = root_rotation(view)? else { return Ok(None) };
     Ok(awaits_lists(view, &rotation)?.then_some(rotation.signing))
@@ -197,8 +197,8 @@ fn awaits_lists(view: &dyn View, rotation: &RootRotation) -> Result<bool, StoreE
     Ok(rotation.replaced.is_some() && HELD_ROOTS.at(rotation.signing).exists(view)?)
 }
 
-/// Returns the former root, while chains stay below it: other programs lack the CRL of the new one, or the company has
-/// not signed it.
+/// Returns the previous root while chains stay below it: applications lack the new root's CRL, or the external CA has
+/// not signed the new root.
 pub fn held_root(view: &dyn View, now: UnixTime) -> Result<Option<Sha256>, StoreError> {
     if let Some(rotation) = root_rotation(view)?
         && awaits_lists(view, &rotation)?
@@ -213,7 +213,7 @@ pub fn current_roots(view: &dyn View, now: UnixTime) -> Result<TrustedRoots, Sto
     distributed_roots(view, &root_signatures(view)?, root_rotation(view)?.as_ref(), now)
 }
 
-/// Returns the roots as nodes get them, with these records.
+/// Returns the roots as nodes get them, given `signatures` and `rotation`.
 pub(crate) fn distributed_roots(
     view: &dyn View,
     signatures: &[RootSignature],
@@ -224,8 +224,8 @@ pub(crate) fn distributed_roots(
     roots_for_chains(view, signatures, rotation, awaits_lists, now)
 }
 
-/// Orders the CA certificates. A node builds its chain from the first certificate of each CA, so the path to the company
-/// comes first, and that to the former root while the new one waits.
+/// Orders the CA certificates. A node builds its chain from the first certificate of each CA, so the path to the external
+/// CA comes first. So does the path to the previous root, while the new root is held back.
 pub(super) fn roots_for_chains(
     view: &dyn View,
     signatures: &[RootSignature],

@@ -1,6 +1,6 @@
-//! Adopts a CA outside the cluster: nodes accept its certificates by the names in them.
+//! Imports a CA from outside the cluster: nodes accept its certificates by the names in them.
 //!
-//! Others may have its key. So its certificates never identify a node (`pki/src/trust/verify/adopted.rs`), and it signs
+//! Others may have the CA's key. So its certificates never identify a node (`pki/src/trust/verify/adopted.rs`), and it signs
 //! no issuer.
 
 use certus_pki::{CertId, Certificate, Change, Reason, Revocation, Root, Sha256, SpiffeId, TrustedRoots};
@@ -19,10 +19,10 @@ use crate::store::{StoreError, Table};
 /// A CA outside the cluster, with certificates that it issued.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct AdoptCa {
-    /// The adopted CA's root.
+    /// The imported CA's root.
     pub root_der: Vec<u8>,
-    /// The cross-certificate: the cluster's root, signed by the adopted root. External clients that trust only the
-    /// adopted CA then accept the cluster's nodes.
+    /// The cross-certificate: the cluster's root, signed by the imported root. External clients that trust only the
+    /// imported CA then accept the cluster's nodes.
     pub cross: Option<Vec<u8>>,
     /// The certificates that the CA issued.
     pub certs: Vec<AdoptedCert>,
@@ -50,7 +50,7 @@ pub fn adopt(change_set: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<Reply, A
     if let Some(cross) = &adopt.cross {
         let cross = check_cross(adopt, cross, &signing)?;
         // The cross-certificate is for external clients, so revoke it for nodes. Otherwise they would accept every name
-        // below it, including what a thief of the cluster's root signs after that root was replaced.
+        // below it, including what an attacker with the cluster's root key signs after that root was replaced.
         let cert = CertId { issuer: adopted_key, serial: cross.serial };
         let at = change_set.at;
         let reason = Reason::Unspecified;
@@ -93,7 +93,7 @@ fn none_adopted() -> Refusal {
     Refusal::RotationState { expected: "an imported CA".to_owned(), actual: "none".to_owned() }
 }
 
-/// Distrusts the adopted CA: its certificates are rejected from now on, and nodes no longer present the
+/// Distrusts the imported CA: its certificates are rejected from now on, and nodes no longer present the
 /// cross-certificate that it signed.
 pub fn distrust_adopted(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<Reply, Abort> {
     change_set.require_active(by)?;
@@ -103,11 +103,11 @@ pub fn distrust_adopted(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result
     Ok(Reply::RootsReplaced { signing: signing.key_hash, revision: change_set.next_revision(), tokens: 0 })
 }
 
-/// Deletes the adopted CA with its certificates and private keys, and returns its root.
+/// Deletes the imported CA with its certificates and private keys, and returns its root.
 pub fn delete_adopted(change_set: &mut ChangeSet<'_>) -> Result<Certificate, Abort> {
     let adopted = adopted_ca(change_set.view)?.ok_or_else(none_adopted)?;
     let root = parse_certificate("root", &adopted.root_der)?;
-    // The last lists stay, for programs with their own copy of the root. Some accept every certificate of a CA without one.
+    // The last CRLs stay, for applications with their own copy of the root. Some accept every certificate if a CA has no CRL.
     for issuer in adopted_issuers(change_set.view)? {
         let row = ADOPTED_ISSUERS.at(parse_certificate("CA", &issuer.der)?.key_hash());
         change_set.put(row, &AdoptedIssuer { key_sealed: Vec::new(), ..issuer });
@@ -118,7 +118,7 @@ pub fn delete_adopted(change_set: &mut ChangeSet<'_>) -> Result<Certificate, Abo
     Ok(root)
 }
 
-/// Deletes the adopted CA and its cross-certificate, and returns the hash of its root's key.
+/// Deletes the imported CA and its cross-certificate, and returns the hash of its root's key.
 pub fn end_adopted_trust(change_set: &mut ChangeSet<'_>) -> Result<Sha256, Abort> {
     let root = delete_adopted(change_set)?;
     if let Some(mut rotation) = root_rotation(change_set.view)? {
@@ -132,7 +132,7 @@ pub fn end_adopted_trust(change_set: &mut ChangeSet<'_>) -> Result<Sha256, Abort
     Ok(root.key_hash())
 }
 
-/// Revokes a certificate of the adopted CA. `None` if there is no such certificate.
+/// Revokes a certificate of the imported CA. `None` if there is no such certificate.
 pub(crate) fn revoke_adopted_cert(
     change_set: &mut ChangeSet<'_>,
     cert: &CertId,
@@ -182,7 +182,7 @@ fn check_adoptable(change_set: &ChangeSet<'_>, adopt: &AdoptCa) -> Result<Root, 
     Ok(root)
 }
 
-/// Checks that the adopted root signed the name and key of the root that signs here.
+/// Checks that the imported root signed the name and key of the cluster's signing root.
 fn check_cross(adopt: &AdoptCa, cross: &[u8], signing: &RootRecord) -> Result<Certificate, Abort> {
     let cross = parse_certificate("cross-certificate", cross)?;
     let root = parse_certificate("root", &adopt.root_der)?;
@@ -198,8 +198,8 @@ fn check_cross(adopt: &AdoptCa, cross: &[u8], signing: &RootRecord) -> Result<Ce
     Ok(cross)
 }
 
-/// Adds the cross-certificate to the chains that nodes present. It is kept with those of root rotations, so
-/// that it stays in their chains after the next one.
+/// Adds the cross-certificate to the chains that nodes present. It is stored with the cross-certificates of root rotations,
+/// so that it stays in the chains after the next rotation.
 fn add_cross_certificate(
     change_set: &mut ChangeSet<'_>,
     signing: &RootRecord,

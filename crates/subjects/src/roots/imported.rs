@@ -1,4 +1,4 @@
-//! Reads the adopted CA and its certificates.
+//! Reads the imported CA and its certificates.
 
 use std::collections::BTreeSet;
 
@@ -14,22 +14,22 @@ pub fn adopted_ca(view: &dyn View) -> Result<Option<AdoptedCa>, StoreError> {
     ADOPTED_CA.get(view)
 }
 
-/// Returns the certificate of the adopted CA with this issuer and serial.
+/// Returns the certificate of the imported CA with this issuer and serial.
 pub fn adopted_cert(view: &dyn View, cert: &CertId) -> Result<Option<AdoptedCert>, StoreError> {
     ADOPTED_CERTS.at(cert).get(view)
 }
 
-/// Returns the adopted CA with this key, if the cluster publishes its CRL.
+/// Returns the imported CA with this key, if the cluster publishes its CRL.
 pub fn adopted_issuer(view: &dyn View, key_hash: &Sha256) -> Result<Option<AdoptedIssuer>, StoreError> {
     ADOPTED_ISSUERS.at(key_hash).get(view)
 }
 
-/// Returns the adopted CAs whose CRLs the cluster publishes.
+/// Returns the imported CAs whose CRLs the cluster publishes.
 pub fn adopted_issuers(view: &dyn View) -> Result<Vec<AdoptedIssuer>, StoreError> {
     ADOPTED_ISSUERS.span().all(view)
 }
 
-/// Lists the certificates of the adopted CA, by issuer and serial.
+/// Lists the certificates of the imported CA, by issuer and serial.
 pub fn adopted_certs(
     view: &dyn View,
     after: Option<&Cursor>,
@@ -38,7 +38,7 @@ pub fn adopted_certs(
     page_of(view, ADOPTED_CERTS, after, limit)
 }
 
-/// Returns the certificates of the adopted CA with this name, or whose serial is or
+/// Returns the certificates of the imported CA with this name, or whose serial is or
 /// matches `name`, at most `limit`.
 pub fn find_adopted_certs(view: &dyn View, name: &str, limit: usize) -> Result<Vec<AdoptedCert>, StoreError> {
     let serial = name.parse().ok();
@@ -51,7 +51,7 @@ pub fn find_adopted_certs(view: &dyn View, name: &str, limit: usize) -> Result<V
     Ok(found)
 }
 
-/// Returns the keys of the adopted CAs whose certificates are all revoked or expired at `now`, and of the CAs below them.
+/// Returns the keys of the imported CAs whose certificates are all revoked or expired at `now`, and of the CAs below them.
 pub fn untrusted_adopted_issuers(view: &dyn View, now: UnixTime) -> Result<BTreeSet<Sha256>, StoreError> {
     let issuers = adopted_issuers(view)?;
     let cas = issuers

@@ -25,12 +25,12 @@ impl NameLimits {
     /// Checks one name.
     ///
     /// # Errors
-    /// A CA excludes it.
+    /// A CA's name constraints exclude the name.
     pub fn check(&self, name: &San) -> Result<(), Refusal> {
         self.check_alt_name(&name.clone().into())
     }
 
-    /// Checks the parts of a subject that verifiers compare with name constraints: its e-mail addresses, and the common name.
+    /// Checks the parts of a subject that are subject to name constraints: the e-mail addresses and the common name.
     pub(crate) fn check_subject(
         &self,
         subject: &Subject,
@@ -49,8 +49,8 @@ impl NameLimits {
     }
 }
 
-/// Refuses names that the company above the cluster excludes. One such name makes a certificate invalid for the
-/// company's programs, and no node would notice.
+/// Refuses SANs that the external root CA's name constraints exclude. One such SAN makes a certificate invalid for that
+/// CA's relying parties, and no node would notice.
 pub(crate) fn check_company_names(view: &dyn View, at: UnixTime, names: &[San]) -> Result<(), Abort> {
     if names.is_empty() {
         return Ok(());
@@ -59,8 +59,8 @@ pub(crate) fn check_company_names(view: &dyn View, at: UnixTime, names: &[San]) 
     Ok(names.iter().try_for_each(|name| limits.check(name))?)
 }
 
-/// Returns true if verifiers take the common name of a certificate with `names` for a DNS name. GnuTLS does so for every server
-/// without one, OpenSSL if it has dots, and Java if it is a host name.
+/// Returns true if TLS libraries treat the common name of a certificate with `names` as a DNS name. Without a DNS SAN,
+/// GnuTLS does so for every server, OpenSSL if the common name has dots, and Java if it is a host name.
 fn counts_as_host(common_name: &str, names: &[San], is_server: bool) -> bool {
     let is_host =
         common_name.parse::<San>().is_ok() && (common_name.contains('.') || !common_name.contains('_'));
@@ -71,13 +71,13 @@ fn has_dns(names: &[San]) -> bool {
     names.iter().any(|name| matches!(name, San::Dns(_)))
 }
 
-/// Returns the constraints that new names must meet. They outlast the signature, because the next one will have them too.
+/// Returns the constraints that new SANs must meet. They outlast the signature, because the next one will have them too.
 pub fn name_limits(view: &dyn View, now: UnixTime) -> Result<NameLimits, StoreError> {
     let company = company(view, now)?.filter(|company| company.signature.limits_names);
     Ok(company.map(|company| NameLimits::of(&company.signature.certificates())).unwrap_or_default())
 }
 
-/// Returns each name of a worker or a service that `limits` exclude, with its holder. A worker's next certificate counts too.
+/// Returns each SAN of a node or application that `limits` exclude, with its holder. A node's next certificate counts too.
 pub fn names_outside(
     view: &dyn View,
     limits: &NameLimits,
@@ -96,7 +96,7 @@ pub fn names_outside(
     }));
     for holder in holders {
         let names = match &holder {
-            // A port has lost the key of an earlier certificate.
+            // A manager's port no longer has the key of an earlier certificate.
             Holder::Service(cert)
                 if ports.iter().any(|(port, at)| *port == cert.holder && *at > cert.issued_at) =>
             {
@@ -113,7 +113,7 @@ pub fn names_outside(
             }
             _ => continue,
         };
-        // No operator has asked for a port's loopback names, and it leaves them out if it has a permitted one.
+        // No operator asked for a port's loopback SANs, and the port omits them if it has a permitted SAN.
         let drops_loopback =
             holder.kind() == HolderKind::ManagerPort && names.iter().any(|name| limits.check(name).is_ok());
         outside.extend(

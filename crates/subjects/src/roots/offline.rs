@@ -18,7 +18,7 @@ pub fn take_offline(change_set: &mut ChangeSet<'_>, root: &Sha256, by: &SpiffeId
     let replaced = rotation.and_then(|rotation| rotation.replaced);
     let replaced = replaced.map(|key| super::root(change_set.view, &key)).transpose()?.flatten();
     if replaced.is_some_and(|former| !former.is_offline()) {
-        // The former root's key would stay, and without it the rotation could not be undone.
+        // The previous root's key would stay online, and deleting it would prevent undoing the rotation.
         let expected = "a finished root rotation".to_owned();
         return Err(Refusal::RotationState { expected, actual: "an unfinished one".to_owned() }.into());
     }
@@ -34,11 +34,10 @@ pub fn take_offline(change_set: &mut ChangeSet<'_>, root: &Sha256, by: &SpiffeId
     Ok(Reply::RootTakenOffline { root: *root })
 }
 
-/// Checks that the issuers for services are signed by the root with this key identifier.
+/// Checks that the issuers for applications are signed by the root with this key identifier.
 ///
-/// Each manager has its issuer for services signed
-/// again after a rotation. Without the root's key, one that has not done so yet would go on issuing below a
-/// root that nobody trusts.
+/// Each manager has its issuer for applications re-signed after a rotation. Without the root's key, a manager that has
+/// not done so yet would keep issuing below a root that nobody trusts.
 fn require_service_issuers_below(change_set: &ChangeSet<'_>, root: &[u8]) -> Result<(), Abort> {
     let mut issuers = issuers::all_issuers(change_set.view, change_set.at)?;
     issuers

@@ -25,7 +25,7 @@ pub(super) fn broken_root(error: certus_pki::cert::CertificateError) -> StoreErr
     StoreError { table: Table::Roots, what: format!("cannot decode a root: {error}") }
 }
 
-/// Returns all roots, also former ones, by key.
+/// Returns all roots, including previous ones, by key.
 pub fn all_roots(view: &dyn View) -> Result<Vec<RootRecord>, StoreError> {
     ROOTS.span().all(view)
 }
@@ -38,7 +38,7 @@ pub fn signing_root(view: &dyn View) -> Result<Option<RootRecord>, StoreError> {
     }
 }
 
-/// Returns the last replacement of the root, if there was one.
+/// Returns the last root rotation, if there was one.
 pub fn root_rotation(view: &dyn View) -> Result<Option<RootRotation>, StoreError> {
     ROOT_ROTATION.get(view)
 }

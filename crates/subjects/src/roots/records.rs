@@ -12,7 +12,7 @@ pub struct AdoptedCa {
     pub adopted_at: UnixTime,
 }
 
-/// A certificate that an adopted CA issued before its adoption.
+/// A certificate that an imported CA issued before the import.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x22, events(revoked), fixed(issued_at, not_after))]
 pub struct AdoptedCert {
@@ -20,7 +20,7 @@ pub struct AdoptedCert {
     pub cert: CertId,
     /// The certificate's common name.
     pub name: String,
-    /// The certificate's alternative names, as `dns:db.example.org`.
+    /// The certificate's SANs, as `dns:db.example.org`.
     pub names: Vec<String>,
     pub issued_at: UnixTime,
     /// The end of the validity period.
@@ -30,15 +30,15 @@ pub struct AdoptedCert {
 }
 
 impl AdoptedCert {
-    /// Returns true if this is the certificate's common name, or one of its DNS names or e-mail addresses. Certificates that
+    /// Returns true if `name` is the certificate's common name, or one of its DNS names or e-mail addresses. Certificates that
     /// share a serial number have one record, with the other common names as `cn:NAME`.
     pub fn has_name(&self, name: &str) -> bool {
-        let is_it = |one: &String| matches!(one.split_once(':'), Some(("dns" | "email" | "cn", value)) if value == name);
+        let is_it = |entry: &String| matches!(entry.split_once(':'), Some(("dns" | "email" | "cn", value)) if value == name);
         self.name == name || self.names.iter().any(is_it)
     }
 }
 
-/// The adopted root, or a CA below it, whose CRL the cluster publishes.
+/// The imported root, or a CA below it, whose CRL the cluster publishes.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x25)]
 pub struct AdoptedIssuer {
@@ -46,7 +46,7 @@ pub struct AdoptedIssuer {
     pub der: Vec<u8>,
     /// The CA's key, sealed with the cluster key. Without it, the managers publish the CRL that they were given last.
     pub key_sealed: Vec<u8>,
-    /// The highest CRL number from before the adoption.
+    /// The highest CRL number from before the import.
     pub list_number: u64,
 }
 
@@ -79,18 +79,18 @@ pub struct RootRecord {
     pub key_sealed: Vec<u8>,
 }
 
-/// The last replacement of the root. A cluster that never replaced its root has no such record.
+/// The last root rotation. A cluster that never rotated its root has no such record.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x20, events(began_at), fixed(finish_at))]
 pub struct RootRotation {
     /// The root that signs issuers.
     pub signing: Sha256,
-    /// The root that it replaced, while the rotation can be finished or undone. It is still trusted.
+    /// The previous root, while the rotation can be finished or undone. That root is still trusted.
     pub replaced: Option<Sha256>,
     pub began_at: UnixTime,
     /// The time at which the rotation finishes by itself.
     pub finish_at: UnixTime,
-    /// The root that nodes of the first released version trust for good: the cluster's first one, or the one that
+    /// The root that nodes of the first released version trust permanently: the cluster's first root, or the root that
     /// replaced a compromised root. `None` if it is not known.
     pub first: Option<Sha256>,
     /// The root in whose name managers seal the key that decrypts the signing root's key on their disks.
@@ -101,7 +101,7 @@ pub struct RootRotation {
     pub before: Option<TrustedRoots>,
 }
 
-/// The root to which the chain of a service's certificate leads.
+/// The root to which the chain of an application's certificate leads.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x57)]
 pub struct ChainRoot {

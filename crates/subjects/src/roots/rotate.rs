@@ -20,7 +20,7 @@ use crate::store::{StoreError, Table};
 use crate::tokens::{self, AnyToken};
 use crate::{journal, nodes};
 
-/// A new root, with the certificates that the new and the former root signed.
+/// A new root, with the certificates that the new and the previous root signed.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct RotateRoot {
     /// The key of the replaced root. The command is refused if another root signs by then.
@@ -29,9 +29,9 @@ pub struct RotateRoot {
     pub root_der: Vec<u8>,
     /// The root's private key, encrypted by a manager; never decrypted here.
     pub key_sealed: Vec<u8>,
-    /// True if the new root's key is encrypted under another data key than the former root's key.
+    /// True if the new root's key is encrypted under another data key than the previous root's key.
     pub has_new_data_key: bool,
-    /// The cross-certificate: the new root, signed by the former one. `None` if the former root is compromised: then it
+    /// The cross-certificate: the new root, signed by the previous root. `None` if the previous root is compromised: then it
     /// is distrusted, and tokens that pin it are revoked.
     pub cross: Option<Vec<u8>>,
     /// The issuers whose leaves are accepted, signed by the new root.
@@ -77,7 +77,7 @@ pub fn begin_rotation(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot) -> Re
         Some(cross) => {
             intermediates.push(parse_certificate("cross-certificate", cross)?);
             let above = before.map_or_else(Vec::new, |before| before.crosses_above(&former_root));
-            // The path length must allow for the new root and an issuer below the first of these. An adopted CA may
+            // The path length must allow for the new root and an issuer below the first of these. An imported CA may
             // limit it.
             let has_room = |(place, ca): &(usize, &Certificate)| {
                 ca.path_len.is_none_or(|len| usize::from(len) >= place + 2)
@@ -139,8 +139,8 @@ pub fn begin_rotation(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot) -> Re
     Ok(Reply::RootsReplaced { signing, revision: change_set.next_revision(), tokens })
 }
 
-/// Finishes a root rotation. The former root is no longer trusted. Tokens that pin it stay valid: a
-/// cross-certificate leads from it to the new one.
+/// Finishes a root rotation. The previous root is no longer trusted. Tokens that pin it stay valid: a
+/// cross-certificate leads from it to the new root.
 pub fn finish_rotation(
     change_set: &mut ChangeSet<'_>,
     signing: &Sha256,
@@ -156,7 +156,7 @@ pub fn finish_rotation(
 pub fn end_former_root(change_set: &mut ChangeSet<'_>, signing: &Sha256) -> Result<(), Abort> {
     let (mut rotation, former) = unfinished_rotation(change_set, signing)?;
     let signing = rotation.signing;
-    // The leader finishes a rotation by itself, also if the clocks are ahead. The issuers need their path afterwards.
+    // The leader finishes a rotation by itself, even if the clocks are ahead. The issuers need their path afterwards.
     if !replay::has(change_set.view, Feature::TimeCorrection)? {
         rotation.trusted = rotation.trusted.without_expired(change_set.at);
     }
@@ -167,7 +167,7 @@ pub fn end_former_root(change_set: &mut ChangeSet<'_>, signing: &Sha256) -> Resu
     put_rotation(change_set, &rotation)
 }
 
-/// Makes the rotation due. The leader finishes it once no certificate needs the former root.
+/// Makes the rotation due. The leader finishes it once no certificate needs the previous root.
 pub fn finish_soon(change_set: &mut ChangeSet<'_>, signing: &Sha256) -> Result<(), Abort> {
     let (rotation, _) = unfinished_rotation(change_set, signing)?;
     let rotation = RootRotation { finish_at: rotation.finish_at.min(change_set.at), ..rotation };
@@ -175,7 +175,7 @@ pub fn finish_soon(change_set: &mut ChangeSet<'_>, signing: &Sha256) -> Result<(
     Ok(())
 }
 
-/// Holds back a root that a rotation is about to bring, or lets chains move below it.
+/// Holds back the new root of an upcoming rotation, or releases it so that chains move below it.
 pub fn hold_root(
     change_set: &mut ChangeSet<'_>,
     root: &Sha256,
@@ -199,7 +199,7 @@ pub fn hold_root(
     Ok(())
 }
 
-/// Records that the programs of `workers` no longer need the root that `root` replaces.
+/// Records that the applications of `workers` no longer need the root that `root` replaces.
 pub fn record_followers(
     change_set: &mut ChangeSet<'_>,
     root: &Sha256,
@@ -215,7 +215,7 @@ pub fn record_followers(
     Ok(())
 }
 
-/// Undoes a root rotation. The former root signs again, and the new one is no longer trusted. Issuers that it
+/// Undoes a root rotation. The previous root signs again, and the new root is no longer trusted. Issuers that the new root
 /// signed stay valid through its cross-certificate.
 pub fn undo_rotation(
     change_set: &mut ChangeSet<'_>,
@@ -265,7 +265,7 @@ fn required_signing_root(change_set: &ChangeSet<'_>) -> Result<RootRecord, Abort
     Ok(signing_root(change_set.view)?.ok_or_else(missing)?)
 }
 
-/// Returns the rotation to `signing`, which can be finished or undone, and the former root.
+/// Returns the rotation to `signing`, which can be finished or undone, and the previous root.
 fn unfinished_rotation(
     change_set: &ChangeSet<'_>,
     signing: &Sha256,
@@ -322,7 +322,7 @@ fn check_reissued_issuers(
     let mut live = live_issuers(change_set)?;
     if rotate.cross.is_none() {
         let all = issuers::all_issuers(change_set.view, change_set.at)?;
-        live.retain(|record| !all.iter().any(|one| one.key_hash == record.key_hash && one.was_shared));
+        live.retain(|record| !all.iter().any(|known| known.key_hash == record.key_hash && known.was_shared));
     }
     let has_same = |record: &IssuerRecord| {
         anew.iter().any(|issuer| {
@@ -374,7 +374,7 @@ fn older_issuers(
     Ok(older)
 }
 
-/// Returns the issuers for services. An offline root cannot sign them again. Earlier versions leave them out.
+/// Returns the issuers for applications, which an offline root cannot re-sign. Earlier versions omit them.
 fn service_issuers(change_set: &ChangeSet<'_>) -> Result<Vec<Certificate>, Abort> {
     if !replay::has(change_set.view, Feature::Journal)? {
         return Ok(Vec::new());
@@ -449,7 +449,7 @@ pub(super) fn put_rotation(change_set: &mut ChangeSet<'_>, rotation: &RootRotati
     Ok(())
 }
 
-/// Closes the tokens for nodes whose pinned root matches. Returns their number.
+/// Revokes the join tokens whose pinned root matches. Returns their number.
 fn revoke_tokens(change_set: &mut ChangeSet<'_>, matches: impl Fn(&Sha256) -> bool) -> Result<u64, Abort> {
     tokens::close_matching(change_set, |token| matches!(token, AnyToken::Node(token) if matches(&token.root)))
 }
@@ -463,12 +463,12 @@ fn retire_by_plan(change_set: &mut ChangeSet<'_>, record: RootRecord) {
     retire(change_set, record);
 }
 
-/// Withdraws what is left after a compromised root. Former roots lead to it, so their CRLs end too.
+/// Revokes what a compromised root has exposed. Previous roots lead to that root, so their CRLs are no longer served.
 fn contain_compromise(change_set: &mut ChangeSet<'_>) -> Result<u64, Abort> {
     for root in all_roots(change_set.view)? {
         change_set.delete(FORMER_ROOTS.at(root.key_hash));
     }
-    // A disk or a backup that has the root's key has these keys too.
+    // A disk or a backup that contains the root's key also contains the shared issuer keys.
     issuers::distrust_matching(change_set, |issuer| issuer.was_shared)?;
     nodes::revoke_joining_managers(change_set, None)?;
     tokens::close_matching(change_set, |_| true)

@@ -10,7 +10,7 @@ use crate::tables::rows;
 rows! {
     ROOTS[Sha256]: RootRecord = Table::Roots;
     ROOT_ROTATION: RootRotation = "root rotation";
-    /// The roots that were replaced or undone by plan.
+    /// The roots that a planned rotation replaced or undid.
     FORMER_ROOTS[Sha256]: () = "former root/";
     /// By the key identifier of an undone root: the root that signed it.
     UNDONE_ROOTS[Vec<u8>]: ChainRoot = "undone root/";

@@ -1,4 +1,4 @@
-//! Records or removes an external root CA's signature of the root. No node trusts anything new by it.
+//! Records or removes an external root CA's signature of the root. The signature adds no trust anchor for nodes.
 
 use certus_pki::chain::CHAIN_MAX;
 use certus_pki::{Certificate, Change, Epoch, Reason, Revocation, SpiffeId};
@@ -37,7 +37,7 @@ pub fn set_signature(change_set: &mut ChangeSet<'_>, signature: Option<&RootSign
     publish_chains(change_set)
 }
 
-/// Changes the chains after an expiry. Some verifiers refuse an expired certificate, even if they could do without it.
+/// Updates the chains after an expiry. Some TLS libraries reject an expired certificate even if the path does not need it.
 pub fn expire_signatures(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(), Abort> {
     change_set.require_manager(by)?;
     let (view, at) = (change_set.view, change_set.at);
@@ -56,7 +56,7 @@ pub fn expire_signatures(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Resul
     Ok(())
 }
 
-/// Returns the cross-certificate that a CA of this company has signed at its adoption. The company has no record of it.
+/// Returns the cross-certificate that a CA in the signature's path signed at its import. The external CA has no record of it.
 fn of_adoption(
     change_set: &ChangeSet<'_>,
     signature: &RootSignature,
@@ -92,7 +92,7 @@ pub fn publish_chains(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
         _ if was.is_awaited => return Ok(()),
         _ if was.signature.company_key() != is.signature.company_key() => at,
         CompanyState::Signed | CompanyState::Awaited | CompanyState::Expired => was.signature.not_after,
-        // The company is asked to revoke the former root's signature, or the chains have none.
+        // The external CA is asked to revoke the previous root's signature, or the chains contain no signature.
         CompanyState::ThroughFormerRoot | CompanyState::Missing => at,
     };
     for cert in apps::live_service_certs(view, at)? {
@@ -105,7 +105,7 @@ pub fn publish_chains(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     Ok(())
 }
 
-/// Checks that the certificate is for the signing root, which may have been replaced since the manager looked.
+/// Checks that the certificate is for the signing root, which may have been replaced since the manager's check.
 fn accept(change_set: &ChangeSet<'_>, signature: &RootSignature) -> Result<(), Abort> {
     if !(2..CHAIN_MAX).contains(&signature.path.len()) {
         let allowed = format!("2 to {}", CHAIN_MAX - 1);
@@ -122,7 +122,7 @@ fn accept(change_set: &ChangeSet<'_>, signature: &RootSignature) -> Result<(), A
     if signing != Some(signature.root) || path[0].key_hash() != signature.root {
         return Err(Refusal::RootNotActive { actual: path[0].key_hash() }.into());
     }
-    // Chains are still below the former root, and would lose their path to the company.
+    // Chains are still below the previous root, and would lose their path to the external CA.
     if root_awaiting_lists(change_set.view)?.is_some() {
         let expected = "a new root whose CRL applications have loaded".to_owned();
         return Err(Refusal::RotationState {
@@ -139,7 +139,7 @@ fn accept(change_set: &ChangeSet<'_>, signature: &RootSignature) -> Result<(), A
         }
     }
     let valid = valid_signatures(change_set.view, change_set.at)?;
-    let others = valid.iter().filter(|one| one.root == signature.root && one.id() != signature.id()).count();
+    let others = valid.iter().filter(|other| other.root == signature.root && other.id() != signature.id()).count();
     if others >= ROOT_SIGNATURES_MAX {
         let allowed = format!("at most {ROOT_SIGNATURES_MAX}: wait until one expires, or rotate the root");
         return Err(Refusal::out_of_bounds("valid signatures of one root", allowed, others + 1).into());
@@ -147,8 +147,8 @@ fn accept(change_set: &ChangeSet<'_>, signature: &RootSignature) -> Result<(), A
     Ok(())
 }
 
-/// If nodes accept the company's certificates by name, a thief of the root's key could make such certificates, even
-/// after a rotation. So the signature is revoked for nodes, as the cross-certificate of an adoption is.
+/// If nodes accept the external CA's certificates by name, an attacker with the root's key could issue such certificates, even
+/// after a rotation. So the signature is revoked for nodes, like the cross-certificate of an imported CA.
 pub fn revoke_for_nodes(change_set: &mut ChangeSet<'_>, signature: &RootSignature) -> Result<(), Abort> {
     let Some((cert, signed)) = signature.cert_id().zip(signature.certificate()) else { return Ok(()) };
     if adopted_ca(change_set.view)?.is_some() && nodes::revocation(change_set.view, &cert)?.is_none() {

@@ -60,7 +60,7 @@ pub fn set_settings(
     Ok(())
 }
 
-/// Sets the form of the nodes' subjects. Earlier certificates stay valid: their revocation would cut live connections.
+/// Sets the form of the nodes' subjects. Earlier certificates stay valid: revoking them would terminate live connections.
 pub fn set_node_subject(change_set: &mut ChangeSet<'_>, has_role: bool, by: &SpiffeId) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
     if cluster::uses(change_set.view, Feature::SafeDefaults)? {
@@ -77,7 +77,7 @@ pub fn set_node_subject(change_set: &mut ChangeSet<'_>, has_role: bool, by: &Spi
     Ok(())
 }
 
-/// Refuses issuers that are too short for the terms of a token.
+/// Refuses an issuer lifetime that is too short for the leaf lifetime in a token's terms.
 fn check_terms_fit(change_set: &ChangeSet<'_>, issuer_lifetime: Lifetime) -> Result<(), Abort> {
     let most = Lifetime::from_secs(issuer_lifetime.secs() / ISSUER_OVER_LEAF);
     let mut found = None;

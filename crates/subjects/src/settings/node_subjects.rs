@@ -1,4 +1,4 @@
-//! Reads the form of the nodes' subjects, and the certificates that still have the former one.
+//! Reads the form of the nodes' subjects, and the certificates that still have the previous form.
 
 use std::collections::BTreeMap;
 
@@ -24,13 +24,13 @@ pub fn has_mixed_subjects(view: &dyn View) -> Result<bool, StoreError> {
 
 /// Returns the form of the subject in the next certificate of `node`.
 ///
-/// A joining node may choose its id, so with mixed subjects a new id gets its role. Programs may match the bare id of an
+/// A joining node may choose its id, so with mixed subjects a new id gets its role. Applications may match the bare id of an
 /// earlier node, so that node and its replacement keep it. Managers without `granted-names` accept only bare ids.
 pub fn subject_of(view: &dyn View, node: &SpiffeId) -> Result<NodeSubject, StoreError> {
     if !has_mixed_subjects(view)? || !replay::has(view, Feature::GrantedNames)? {
         return node_subject(view);
     }
-    // Any machine may take the id of a forgotten node.
+    // Any machine may take the id of a node that was deleted by policy.
     let is_kept =
         !is_forgotten(view, node)? && latest_cert(view, node)?.is_some_and(|cert| has_bare_id(&cert));
     Ok(if is_kept { NodeSubject::Id } else { NodeSubject::RoleAndId })
@@ -46,7 +46,7 @@ pub(crate) fn accepted_subjects(view: &dyn View, at: UnixTime) -> Result<&'stati
 }
 
 /// Returns the node and the expiry of each valid certificate whose subject is a bare id, earliest expiry first. Returns
-/// none while the cluster issues that form. A revoked one counts if the CRL of its issuer could not take it.
+/// none while the cluster issues that form. A revoked certificate counts if its issuer's CRL could no longer be updated.
 pub fn bare_id_certs(view: &dyn View, now: UnixTime) -> Result<Vec<(SpiffeId, UnixTime)>, StoreError> {
     let mut found = Vec::new();
     let (Some(end), Some(cluster)) = (bare_ids_end(view)?, cluster::cluster_state(view)?) else {
@@ -59,7 +59,7 @@ pub fn bare_id_certs(view: &dyn View, now: UnixTime) -> Result<Vec<(SpiffeId, Un
     let issuers = all_issuers(view, now)?;
     let frozen = frozen_lists(view, &issuers)?;
     let is_distrusted =
-        |key| issuers.iter().any(|one| one.key_hash == key && one.state == IssuerState::Distrusted);
+        |key| issuers.iter().any(|known| known.key_hash == key && known.state == IssuerState::Distrusted);
     for row in CERTS_BY_EXPIRY.span().since(now).keys(view) {
         let id = row?.cert()?;
         let cert = CERTS.at(id).required(view)?;
@@ -75,7 +75,7 @@ pub fn bare_id_certs(view: &dyn View, now: UnixTime) -> Result<Vec<(SpiffeId, Un
     Ok(found)
 }
 
-/// Returns the trusted issuers whose CRLs cannot grow, each with the time since which that may be so.
+/// Returns the trusted issuers whose CRLs can no longer be updated, each with the earliest time at which that began.
 fn frozen_lists(view: &dyn View, issuers: &[IssuerView]) -> Result<BTreeMap<Sha256, UnixTime>, StoreError> {
     let managers = managers::all_managers(view)?;
     let mut frozen = BTreeMap::new();

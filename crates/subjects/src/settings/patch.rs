@@ -1,7 +1,7 @@
 //! The settings that an admin can change while a cluster runs.
 //!
-//! A new setting is a variant of [`Setting`], and an appended field of [`Policy`]. The other places of [`Patched`] are
-//! those of the first release.
+//! A new setting is a variant of [`Setting`], and an appended field of [`Policy`]. The other records in [`Patched`] date
+//! from the first release.
 
 use certus_pki::{KeyType, Lifetime, PublicUrl};
 
@@ -51,7 +51,7 @@ impl Setting {
     }
 }
 
-/// The row of the settings that have no other place.
+/// The settings that are not stored in another row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x23)]
 pub struct Policy {
@@ -69,7 +69,7 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// Returns all its settings, for the audit log.
+    /// Returns all settings of the policy, for the audit log.
     pub(crate) fn settings(self) -> Vec<Setting> {
         let Policy { recover_within, forget_after } = self;
         vec![Setting::RecoverWithin(recover_within), Setting::ForgetAfter(forget_after)]

@@ -1,4 +1,4 @@
-//! The lifetimes that a cluster issues with.
+//! The records of the settings: certificate lifetimes, and the webhook.
 
 use certus_pki::defaults::{ISSUER_OVER_LEAF, LEAF_LIFETIME};
 use certus_pki::{LeafPlan, Lifetime, PublicKey, Role, San, SpiffeId, UnixTime, Validity};
@@ -40,9 +40,9 @@ impl Settings {
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x58, events(set_at))]
 pub struct Webhook {
-    /// Its URL and signing key, sealed with the cluster key.
+    /// The webhook's URL and signing key, sealed with the cluster key.
     pub sealed: Vec<u8>,
     pub set_at: UnixTime,
-    /// The admin who set it.
+    /// The admin who set the webhook.
     pub by: SpiffeId,
 }

@@ -1,4 +1,4 @@
-//! Lowers the names and terms of a token to those that a journal entry, a receipt or the audit log has.
+//! Restricts the SANs and terms of a token to those in a journal entry, a receipt or the audit log.
 
 use certus_pki::alt_name::is_for;
 use certus_pki::{Lifetime, Role, San};
@@ -7,7 +7,7 @@ use super::{AnyToken, Terms, TokenName, write_terms};
 use crate::decision::{Abort, ChangeSet};
 use crate::journal::Allowance;
 
-/// Lowers what `token` gives, which is `own`, to each of `limits`. Returns what it gives then.
+/// Restricts `own`, the allowance of `token`, to each of `limits`. Returns the remaining allowance.
 pub fn narrow(
     change_set: &mut ChangeSet<'_>,
     token: AnyToken,
@@ -27,7 +27,7 @@ pub fn narrow(
     Ok(left)
 }
 
-/// Returns what both give. `usual` is the lifetime without terms.
+/// Returns the intersection of two allowances. `usual` is the lifetime without terms.
 fn common(own: &Allowance, other: &Allowance, usual: Lifetime, is_for_services: bool) -> Allowance {
     let permits = |by: &Allowance, name: &San| match is_for_services {
         true => TokenName::join(&by.names, &by.ranges).iter().any(|permitted| permitted.permits(name)),
@@ -48,7 +48,7 @@ fn common(own: &Allowance, other: &Allowance, usual: Lifetime, is_for_services: 
     profiles.retain(|profile| other.terms.profiles.is_empty() || other.terms.profiles.contains(profile));
     let mut ranges: Vec<_> =
         own.ranges.iter().copied().filter(|range| other.ranges.contains(range)).collect();
-    // An empty list would permit every profile. Without names, the other's profiles give nothing until an admin adds one.
+    // An empty list would permit every profile. Use `other`'s profiles, which have no effect until an admin adds a SAN.
     if profiles.is_empty() && !own.terms.profiles.is_empty() {
         (profiles, names, ranges) = (other.terms.profiles.clone(), Vec::new(), Vec::new());
     }

@@ -1,4 +1,4 @@
-//! Closes tokens, such as those with which a revoked party could return.
+//! Closes tokens, so that they enrol nobody else. This keeps a revoked node or ACME client from enrolling again.
 
 use std::collections::BTreeSet;
 
@@ -14,19 +14,19 @@ use crate::decision::{Abort, ChangeSet};
 use crate::nodes::NodeRecord;
 
 impl ChangeSet<'_> {
-    /// Writes a token for nodes.
+    /// Writes a join token.
     pub fn put_token(&mut self, token: &TokenRecord) {
         self.put(TOKENS.at(token.token), token);
         self.index_token(token.expires_at, &token.token, token.is_live(self.at));
     }
 
-    /// Writes a token for ACME accounts.
+    /// Writes an EAB token.
     pub fn put_service_token(&mut self, token: &ServiceToken) {
         self.put(SERVICE_TOKENS.at(token.token), token);
         self.index_token(token.expires_at, &token.token, token.is_open(self.at));
     }
 
-    /// Keeps the index of open tokens, so that no event reads all tokens ever made.
+    /// Updates the index of open tokens, so that no event has to read all tokens ever created.
     pub fn index_token(&mut self, expires_at: UnixTime, token: &TokenId, is_open: bool) {
         match (replay::has_life_cycle(&self.cluster), is_open) {
             (false, _) => {}
@@ -36,8 +36,8 @@ impl ChangeSet<'_> {
     }
 }
 
-/// Closes the join tokens that admitted `nodes`, because a token usually stays on the node's disk. Other nodes of
-/// these tokens stay.
+/// Revokes the join tokens that enrolled `nodes`, because a token usually stays on the node's disk. Other nodes that
+/// joined with these tokens are not affected.
 pub fn close_join_tokens(
     change_set: &mut ChangeSet<'_>,
     nodes: &[NodeRecord],
@@ -50,7 +50,7 @@ pub fn close_join_tokens(
     Ok(())
 }
 
-/// Returns the open join tokens that a revocation of `nodes` closes. The token of a fleet outlives the planned end of a worker.
+/// Returns the usable join tokens that a revocation of `nodes` also revokes. A worker's planned removal keeps its token.
 pub(crate) fn exposed_tokens(
     change_set: &ChangeSet<'_>,
     nodes: &[NodeRecord],
@@ -70,7 +70,7 @@ pub(crate) fn exposed_tokens(
     Ok(exposed)
 }
 
-/// Closes the EAB token of an account that ends. Other accounts of that token stay.
+/// Closes the EAB token of an account that is deactivated. The token's other accounts are not affected.
 pub(super) fn close_account_token(
     change_set: &mut ChangeSet<'_>,
     account: AccountId,
@@ -82,8 +82,8 @@ pub(super) fn close_account_token(
     Ok(())
 }
 
-/// Closes the open tokens of both kinds that match, and returns their number. The nodes and accounts that they admitted
-/// stay.
+/// Closes the matching open tokens of both kinds, and returns their number. The nodes and accounts that they enrolled
+/// are not affected.
 pub fn close_matching(
     change_set: &mut ChangeSet<'_>,
     matches: impl Fn(&AnyToken) -> bool,
@@ -95,13 +95,13 @@ pub fn close_matching(
     Ok(count)
 }
 
-/// Closes an open token.
+/// Closes an open token: revokes a join token, or expires an EAB token.
 pub fn close(change_set: &mut ChangeSet<'_>, token: AnyToken) {
     match token {
         AnyToken::Node(token) => {
             change_set.put_token(&TokenRecord { revoked_at: Some(change_set.at), ..token })
         }
-        // A revocation would end its accounts.
+        // Revoking the token would also disable its accounts.
         AnyToken::Service(token) => {
             change_set.index_token(token.expires_at, &token.token, false);
             change_set.put_service_token(&ServiceToken { expires_at: change_set.at, ..token });

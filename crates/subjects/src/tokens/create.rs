@@ -1,4 +1,4 @@
-//! Creates and revokes tokens. `plan` decides what they admit.
+//! Creates and revokes join tokens and EAB tokens. `nodes/plan.rs` decides on the joins.
 
 use certus_pki::defaults::{TOKEN_TTL_MAX, TOKEN_USES_MAX};
 use certus_pki::{Feature, Grant, Lifetime, NodeId, Role, San, Sha256, SpiffeId, TokenId, UnixTime};
@@ -23,11 +23,11 @@ pub struct CreateToken {
     pub secret_hash: Sha256,
     /// The key of the active root that the token pins.
     pub root: Sha256,
-    /// The role that the token admits.
+    /// The role that the token enrols.
     pub role: Role,
-    /// The only id that the token admits; `None` for any.
+    /// The only id that the token enrols; `None` for any.
     pub id: Option<NodeId>,
-    /// DNS names and addresses for the certificates of its nodes.
+    /// The SANs for the certificates of the token's nodes.
     pub sans: Vec<San>,
     /// The token's lifetime.
     pub ttl: Lifetime,
@@ -40,18 +40,18 @@ pub struct CreateToken {
     pub by: SpiffeId,
 }
 
-/// The properties of a new token for services.
+/// The properties of a new EAB token.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct CreateServiceToken {
     /// The token's random id.
     pub token: TokenId,
-    /// The names that its accounts may have.
+    /// The SANs that the token's accounts may have.
     pub names: Vec<San>,
     /// True if the accounts get certificates for these names without validation.
     pub proven: bool,
-    /// The period in which the token admits accounts.
+    /// The period in which the token enrols accounts.
     pub ttl: Lifetime,
-    /// The number of accounts that the token admits.
+    /// The number of accounts that the token enrols.
     pub uses: u32,
     pub by: SpiffeId,
 }
@@ -96,7 +96,7 @@ pub fn create(change_set: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Re
     Ok(Reply::TokenCreated { token, expires_at })
 }
 
-/// Creates a token that `subject` can use by a rule.
+/// Creates a join token that `subject` can use through a join rule.
 pub fn hand_over(
     change_set: &mut ChangeSet<'_>,
     new: &CreateToken,
@@ -147,7 +147,7 @@ fn check_bounds(create: &CreateToken) -> Result<(), Refusal> {
     if create.ttl > TOKEN_TTL_MAX || create.ttl.secs() == 0 {
         return refuse("token lifetime", format!("at most {TOKEN_TTL_MAX}"), create.ttl.to_string());
     }
-    // An id has one key, so a token for an id admits one node.
+    // An id has one key, so a token for an id enrols one node.
     let uses_max = if create.id.is_some() { 1 } else { TOKEN_USES_MAX };
     if create.uses == 0 || create.uses > uses_max {
         return refuse("number of uses", format!("1 to {uses_max}"), create.uses.to_string());
@@ -261,7 +261,7 @@ pub fn create_service_token(
     Ok(ServiceReply::TokenCreated { token, expires_at })
 }
 
-/// Revokes a token, which ends its accounts. `None` if there is no such token.
+/// Revokes an EAB token, which disables its accounts. `None` if there is no such token.
 fn revoke_service_token(
     change_set: &mut ChangeSet<'_>,
     token: &TokenId,
@@ -277,7 +277,7 @@ fn revoke_service_token(
     Ok(Some(Reply::TokenRevoked { token: *token }))
 }
 
-/// Decides whether `create` may be proposed. Only an admin admits operators and managers. Refuses a token that replaces
+/// Decides whether `create` may be proposed. Only an admin enrols operators and managers. Refuses a token that replaces
 /// an operator with a higher grant than the token's creator, or that replaces the last admin with a lower grant.
 ///
 /// [`plan_join`](crate::nodes::plan_join) checks this again, because grants may change before the token is used. The log

@@ -1,4 +1,4 @@
-//! Revokes or renews all holders of a token, of an account, or all services.
+//! Revokes or renews the certificates of a token's holders, of one ACME account, or of all ACME accounts.
 
 use certus_pki::{CertId, Change, Directive, Feature, Reason, Role, SpiffeId, TokenId, UnixTime};
 
@@ -15,8 +15,8 @@ use crate::store::{StoreError, View};
 /// Active nodes, and valid certificates of accounts.
 type Selected = (Vec<NodeRecord>, Vec<ServiceCert>);
 
-/// Revokes the selected holders, and returns the number of revoked certificates. The token or account ends
-/// too: otherwise its holders would come back.
+/// Revokes the selected holders, and returns the number of revoked certificates. Also revokes the token or deactivates
+/// the account: otherwise the holders could get new certificates.
 pub fn revoke_selected(
     change_set: &mut ChangeSet<'_>,
     selection: Selection,
@@ -78,7 +78,7 @@ pub fn revoke_selected(
     Ok((of_nodes.len() + ids.len()) as u64)
 }
 
-/// Returns the active nodes that `token` has admitted, or may have by `until`. Leaves out managers, which must leave Raft's membership first.
+/// Returns the active nodes that `token` enrolled, or may have by `until`. Omits managers, which must leave Raft first.
 pub fn nodes_of(
     change_set: &ChangeSet<'_>,
     token: &TokenRecord,
@@ -106,8 +106,8 @@ pub fn nodes_of(
     Ok(nodes)
 }
 
-/// Revokes the workers that `token` has admitted in a lost time: now if their receipts are back, or else when they return.
-/// No approval records its operators from then on.
+/// Revokes the workers of `token` whose joins a restore has lost: now if their receipts were reported, otherwise when they
+/// return. From then on, no approval records the token's operators.
 pub fn revoke_lost_holders(
     change_set: &mut ChangeSet<'_>,
     token: &TokenId,
@@ -123,15 +123,15 @@ pub fn revoke_lost_holders(
     )
 }
 
-/// Returns the only id that `token` admits, if a restore may have lost that use.
+/// Returns the only id that `token` enrols, if a restore may have lost that use.
 fn lost_id(view: &dyn View, token: &TokenRecord) -> Result<Option<SpiffeId>, StoreError> {
     let Some(id) = token.id.clone().filter(|_| token.role != Role::Manager) else { return Ok(None) };
     let node = SpiffeId { cluster: token.by.cluster.clone(), role: token.role, id };
     Ok(journal::first_lost_use(view, token)?.map(|_| node))
 }
 
-/// Returns the record by a rule that has the lost id of `token`, if nothing shows that it still had that id at the restore.
-/// The leader forgets a record without a valid certificate, and no entry of the journal says so.
+/// Returns the node that a join rule enrolled under the lost id of `token`, unless it provably had that id at the restore.
+/// The leader deletes such a node once it has no valid certificate, and the journal does not record that.
 fn possibly_replaced(
     change_set: &ChangeSet<'_>,
     token: &TokenRecord,
@@ -153,7 +153,7 @@ fn possibly_replaced(
     Ok(is_from_backup.then_some(record))
 }
 
-/// Blocks the only id that `token` admits, if a restore may have lost its record. Otherwise a rule could admit it.
+/// Blocks the only id that `token` enrols, if a restore may have lost its record. Otherwise a join rule could enrol that id.
 fn block_lost_id(change_set: &mut ChangeSet<'_>, token: &TokenRecord, reason: Reason) -> Result<(), Abort> {
     let view = change_set.view;
     if let Some(node) = lost_id(view, token)?

@@ -1,4 +1,4 @@
-//! The options of a token for services: IP ranges, and a secret directory URL.
+//! The options of an EAB token: IP ranges, and a secret directory URL.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -9,13 +9,13 @@ use certus_pki::{AltName, San, Subtree};
 
 use crate::format::{Malformed, Persist, Reader, Writer};
 
-/// The options of a token for services. A token without this row has none.
+/// The options of an EAB token. A token without this row has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Persist)]
 #[record(kind = 0x4a)]
 pub struct TokenOptions {
-    /// Its accounts may have every address in these ranges.
+    /// The token's accounts may have every address in these ranges.
     pub ranges: Vec<IpRange>,
-    /// True if the token admits accounts through a secret directory URL. The managers derive the secret from the
+    /// True if the token enrols accounts through a secret directory URL. The managers derive the secret from the
     /// cluster key.
     pub has_secret_url: bool,
 }
@@ -70,7 +70,7 @@ impl fmt::Display for IpRange {
     }
 }
 
-/// A name of a token. Only tokens for services can have ranges.
+/// A name that a token permits. Only EAB tokens can have IP ranges.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[repr(u8)]
 pub enum TokenName {
@@ -100,7 +100,7 @@ impl TokenName {
         matches!(self, TokenName::Range(_))
     }
 
-    /// Joins the names and the ranges of a token, which are stored apart.
+    /// Joins the SANs and the IP ranges of a token, which are stored separately.
     pub fn join(sans: &[San], ranges: &[IpRange]) -> Vec<TokenName> {
         let sans = sans.iter().cloned().map(TokenName::San);
         sans.chain(ranges.iter().copied().map(TokenName::Range)).collect()

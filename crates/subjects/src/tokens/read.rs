@@ -1,4 +1,4 @@
-//! Reads tokens of both kinds, and what each gives now.
+//! Reads join tokens and EAB tokens, and what each currently permits.
 
 use std::collections::BTreeSet;
 
@@ -52,7 +52,7 @@ impl AnyToken {
         }
     }
 
-    /// Returns the only node that the token admits.
+    /// Returns the only node that the token enrols.
     pub(crate) fn named(&self) -> Option<SpiffeId> {
         match self {
             AnyToken::Node(token) => token.named(),
@@ -101,15 +101,15 @@ impl AnyToken {
         }
     }
 
-    /// Returns true for an approval whose node has got another certificate since.
+    /// Returns true for an approval whose node has received another certificate since.
     pub(crate) fn is_outdated(&self, view: &dyn View) -> Result<bool, StoreError> {
         let Some((named, origin)) = self.named().zip(origin(view, &self.id())?) else { return Ok(false) };
         Ok(node(view, &named)?.is_some_and(|node| node.newest != origin.replaces))
     }
 
-    /// Returns the time since which the token is void: its creator could not create it now, or the node that
+    /// Returns the time since which the token is invalid: its creator could not create it now, or the node that
     /// it names was revoked later. Within one second the order is unknown, and the token may be meant to
-    /// admit that node again.
+    /// enrol that node again.
     pub fn withdrawn_since(&self, view: &dyn View) -> Result<Option<UnixTime>, StoreError> {
         let revoked_at = |identity: &SpiffeId| {
             Ok::<_, StoreError>(node(view, identity)?.and_then(|node| match node.state {
@@ -144,19 +144,19 @@ pub fn handed_over_to(view: &dyn View, token: &TokenId) -> Result<Option<TokenSu
     HAND_OVERS.at(token).get(view)
 }
 
-/// Returns true if `reason` says that the holder has ended by plan, so that its token is not in other hands.
+/// Returns true if `reason` means a planned removal of the holder, so that its token is not compromised.
 pub fn is_planned(reason: Reason) -> bool {
     matches!(reason, Reason::CessationOfOperation | Reason::Superseded)
 }
 
-/// Returns true if the token of `node` no longer gives one of its names, so that a renewal drops that name.
+/// Returns true if the token of `node` no longer permits one of the node's SANs, so that a renewal drops that SAN.
 pub fn has_removed_name(view: &dyn View, node: &NodeRecord) -> Result<bool, StoreError> {
     let (_, given) = terms_and_names(view, node.admitted_by, &node.sans)?;
     Ok(!covers(&given, &node.sans))
 }
 
-/// Returns the tokens that replace a node which `token` has admitted: the open ones, and those by which active nodes have
-/// joined. They have taken their names from `token`.
+/// Returns the tokens that replace a node which `token` enrolled: the open ones, and those with which active nodes
+/// joined. These tokens inherited their SANs from `token`.
 pub(super) fn replacements_of(
     view: &dyn View,
     token: &TokenId,
@@ -167,7 +167,7 @@ pub(super) fn replacements_of(
     ids.extend(history.enrolled_by(token)?.into_iter().filter_map(|node| node.admitted_by));
     let mut found = Vec::new();
     for id in ids.iter().filter(|id| *id != token) {
-        if let Some(own) = self::token(view, id)?.filter(|own| own.replace)
+        if let Some(own) = self::token(view, id)?.filter(|found| found.replace)
             && let Some(named) = own.named()
             && history.has_enrolled(token, &named)?
         {
@@ -177,7 +177,7 @@ pub(super) fn replacements_of(
     Ok(found)
 }
 
-/// Returns the join tokens that `record`'s machine may have: the one that admitted it, and after a replacement the earlier ones.
+/// Returns the join tokens that may be on the node's disk: the one that enrolled it, and after a replacement the earlier ones.
 pub(super) fn tokens_on_disk(view: &dyn View, record: &NodeRecord) -> Result<Vec<TokenId>, StoreError> {
     let mut all = Vec::from_iter(record.admitted_by);
     if record.admitted_by.map(|id| token(view, &id)).transpose()?.flatten().is_some_and(|token| token.replace)
@@ -191,7 +191,7 @@ pub(super) fn tokens_on_disk(view: &dyn View, record: &NodeRecord) -> Result<Vec
     Ok(all)
 }
 
-/// Returns true if a certificate with the names `given` is valid for all of `names`.
+/// Returns true if a certificate with the SANs `given` is valid for all of `names`.
 pub fn covers(given: &[San], names: &[San]) -> bool {
     names.iter().all(|name| given.contains(name) || is_for(given, name))
 }
@@ -213,8 +213,7 @@ pub fn open_tokens(view: &dyn View, now: UnixTime) -> Result<Vec<AnyToken>, Stor
     Ok(open)
 }
 
-/// Returns the terms of `token`, and its names if they can have been changed. Otherwise the names are
-/// `known`.
+/// Returns the terms and the SANs of `token`. A token without terms was never changed, so `known` is returned as its SANs.
 pub(crate) fn terms_and_names(
     view: &dyn View,
     token: Option<TokenId>,
@@ -239,7 +238,7 @@ pub fn allowance(view: &dyn View, token: AnyToken) -> Result<Allowance, StoreErr
     })
 }
 
-/// Returns the names and the IP ranges of a token of either kind; `None` if there is no such token.
+/// Returns the SANs and the IP ranges of a token of either kind; `None` if there is no such token.
 pub fn names_of_token(view: &dyn View, token: &TokenId) -> Result<Option<Vec<TokenName>>, StoreError> {
     Ok(match AnyToken::read(view, token)? {
         Some(AnyToken::Node(token)) => Some(TokenName::join(&token.sans, &[])),
@@ -248,12 +247,12 @@ pub fn names_of_token(view: &dyn View, token: &TokenId) -> Result<Option<Vec<Tok
     })
 }
 
-/// Returns the token with this public id.
+/// Returns the join token with this public id.
 pub fn token(view: &dyn View, id: &TokenId) -> Result<Option<TokenRecord>, StoreError> {
     TOKENS.at(id).get(view)
 }
 
-/// Lists tokens by id.
+/// Lists join tokens by id.
 pub fn list_tokens(
     view: &dyn View,
     after: Option<&Cursor>,
@@ -262,22 +261,22 @@ pub fn list_tokens(
     page_of(view, TOKENS, after, limit)
 }
 
-/// Returns the token for services with this id.
+/// Returns the EAB token with this id.
 pub fn service_token(view: &dyn View, token: &TokenId) -> Result<Option<ServiceToken>, StoreError> {
     SERVICE_TOKENS.at(token).get(view)
 }
 
-/// Returns the options of a token for services. Other tokens have none.
+/// Returns the options of an EAB token. Join tokens have none.
 pub fn token_options(view: &dyn View, token: &TokenId) -> Result<TokenOptions, StoreError> {
     Ok(TOKEN_OPTIONS.at(token).get(view)?.unwrap_or_default())
 }
 
-/// Returns the names and the IP ranges that the accounts of `token` may have.
+/// Returns the SANs and the IP ranges that the accounts of `token` may have.
 pub fn token_names(view: &dyn View, token: &ServiceToken) -> Result<Vec<TokenName>, StoreError> {
     Ok(TokenName::join(&token.names, &token_options(view, &token.token)?.ranges))
 }
 
-/// Lists the tokens for services by id.
+/// Lists EAB tokens by id.
 pub fn service_tokens(
     view: &dyn View,
     after: Option<&Cursor>,

@@ -5,7 +5,7 @@ use certus_pki::{CertId, Grant, Lifetime, NodeId, Role, San, Sha256, SpiffeId, T
 use crate::apps::{AccountId, ServiceProfile};
 use crate::format::Persist;
 
-/// A token. Only the hash of its secret is stored.
+/// A join token. Only the hash of its secret is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x13, events(created_at, revoked_at), fixed(expires_at))]
 pub struct TokenRecord {
@@ -15,11 +15,11 @@ pub struct TokenRecord {
     pub secret_hash: Sha256,
     /// The key of the root that the token pins.
     pub root: Sha256,
-    /// The role that the token admits.
+    /// The role that the token enrols.
     pub role: Role,
-    /// The only id that the token admits; `None` for any.
+    /// The only id that the token enrols; `None` for any.
     pub id: Option<NodeId>,
-    /// DNS names and addresses for the certificates of its nodes.
+    /// The SANs for the certificates of the token's nodes.
     pub sans: Vec<San>,
     pub created_at: UnixTime,
     pub expires_at: UnixTime,
@@ -47,34 +47,34 @@ impl TokenRecord {
         self.role == node.role && self.id.as_ref().is_none_or(|id| *id == node.id)
     }
 
-    /// Returns the only node that the token admits.
+    /// Returns the only node that the token enrols.
     pub(crate) fn named(&self) -> Option<SpiffeId> {
         Some(SpiffeId { cluster: self.by.cluster.clone(), role: self.role, id: self.id.clone()? })
     }
 
-    /// Returns true if the token admits only `node`.
+    /// Returns true if the token enrols only `node`.
     pub fn names(&self, node: &SpiffeId) -> bool {
         self.role == node.role && self.id.as_ref() == Some(&node.id)
     }
 }
 
-/// The terms of the nodes or accounts that a token admitted. The default leaves everything to the cluster.
+/// A token's settings for the nodes or accounts that it enrolled. By default, the cluster's settings apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Persist)]
 #[record(kind = 0x51)]
 pub struct Terms {
     /// The lifetime of their certificates.
     pub leaf_lifetime: Option<Lifetime>,
-    /// The time from a worker's expiry until the worker is forgotten.
+    /// The time from a worker's expiry until the worker is deleted.
     pub forget_after: Option<Lifetime>,
     /// The profiles that an account may order; all if empty.
     pub profiles: Vec<ServiceProfile>,
 }
 
-/// Several holders that one command concerns.
+/// The holders that one command applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 #[repr(u8)]
 pub enum Selection {
-    /// The nodes that a token admitted, or the certificates of its ACME accounts.
+    /// The nodes that a token enrolled, or the certificates of its ACME accounts.
     Token(TokenId) = 1,
     /// The certificates of an ACME account.
     Account(AccountId) = 2,
@@ -86,38 +86,38 @@ pub enum Selection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x56)]
 pub struct Origin {
-    /// The token whose terms it passes on.
+    /// The token whose terms the approval passes on.
     pub token: TokenId,
     /// The node's newest certificate at that time.
     pub replaces: CertId,
 }
 
-/// A token that admits ACME accounts, and determines their names.
+/// An EAB token, which enrols ACME accounts and determines their SANs.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x41, events(created_at, revoked_at), fixed(expires_at))]
 pub struct ServiceToken {
     /// The token's public id, which is the EAB key id. The managers derive the EAB MAC key from the cluster
     /// key.
     pub token: TokenId,
-    /// The names that its accounts may have, without the IP ranges: see [`token_names`](crate::tokens::token_names).
+    /// The SANs that the accounts may have, without the IP ranges: see [`token_names`](crate::tokens::token_names).
     pub names: Vec<San>,
     /// True if the token's accounts get these names without validation.
     pub proven: bool,
     pub created_at: UnixTime,
-    /// The time until which the token admits accounts; [`UnixTime::NO_END`] until it is revoked or closed.
+    /// The time until which the token enrols accounts; [`UnixTime::NO_END`] until it is revoked or closed.
     pub expires_at: UnixTime,
-    /// The number of accounts that the token admits.
+    /// The number of accounts that the token enrols.
     pub uses: u32,
-    /// The number of accounts that the token has admitted.
+    /// The number of accounts that the token has enrolled.
     pub used: u32,
-    /// The time at which the token was revoked. Revocation also ends its accounts.
+    /// The time at which the token was revoked. Revocation also disables its accounts.
     pub revoked_at: Option<UnixTime>,
     /// The token's creator.
     pub by: SpiffeId,
 }
 
 impl ServiceToken {
-    /// Returns true if the token admits accounts at `at`.
+    /// Returns true if the token enrols accounts at `at`.
     pub fn is_open(&self, at: UnixTime) -> bool {
         self.revoked_at.is_none() && at < self.expires_at && self.used < self.uses
     }

@@ -14,6 +14,6 @@ rows! {
     TERMS[TokenId]: Terms = "terms/";
     TOKEN_OPTIONS[TokenId]: TokenOptions = "token options/";
     ORIGINS[TokenId]: Origin = "origin/";
-    /// The subject that may use a join token by a rule.
+    /// The subject that may use a join token through a join rule.
     HAND_OVERS[TokenId]: TokenSubject = "hand over/";
 }

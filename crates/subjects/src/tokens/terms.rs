@@ -14,7 +14,7 @@ use crate::nodes::{self, require_grant};
 use crate::roots::check_company_names;
 use crate::settings::{check_issuers_can_follow, check_lifetime};
 
-/// Replaces the terms and the names of a token. Without `ranges`, the token keeps its IP ranges.
+/// Replaces the terms and the SANs of a token. Without `ranges`, the token keeps its IP ranges.
 pub fn set_terms(
     change_set: &mut ChangeSet<'_>,
     id: &TokenId,
@@ -66,7 +66,7 @@ pub fn set_terms(
         check_issuers_can_follow(change_set, lifetime)?;
         change_set.change_life_cycle(|state| state.longest_lifetime = state.longest_lifetime.max(lifetime));
     }
-    // A restore may have lost a name of the token that its workers still have.
+    // A restore may have lost a SAN of the token that its workers still have.
     if matches!(&token, AnyToken::Node(token) if token.sans == names)
         && journal::last_restore(change_set.view)?.is_some()
     {
@@ -79,8 +79,8 @@ pub fn set_terms(
     write_terms(change_set, token, terms, names, ranges)
 }
 
-/// Takes the names that `token` no longer gives from its holders. A worker renews, and loses its former certificate
-/// when it has stored the new one ([`crate::steps_after_renewal`]).
+/// Removes the SANs that `token` no longer permits from its holders. A worker renews, and its previous certificate is revoked
+/// once it has stored the new one ([`crate::steps_after_renewal`]).
 fn withdraw_names(
     change_set: &mut ChangeSet<'_>,
     token: &AnyToken,
@@ -92,7 +92,7 @@ fn withdraw_names(
         let permitted = TokenName::join(names, ranges);
         for cert in apps::live_service_certs(view, change_set.at)? {
             if matches!(&cert.holder, ServiceHolder::Account { account, .. } if account.token == id)
-                && !cert.names.iter().all(|name| permitted.iter().any(|own| own.permits(name)))
+                && !cert.names.iter().all(|name| permitted.iter().any(|rule| rule.permits(name)))
             {
                 apps::revoke_cert(change_set, cert, Reason::PrivilegeWithdrawn);
             }
@@ -106,7 +106,7 @@ fn withdraw_names(
         if node.admitted_by != Some(id) || covers(names, &node.sans) {
             continue;
         }
-        // Nothing makes an operator renew.
+        // An operator cannot be forced to renew.
         if *role == Role::Client {
             let allowed = format!(
                 "all SANs that {} has; to remove one, first run: certus cluster operators remove {0}",
@@ -119,7 +119,7 @@ fn withdraw_names(
     Ok(())
 }
 
-/// Takes the names that `token` loses from the tokens that replace its nodes.
+/// Removes the SANs that `token` loses from the tokens that replace its nodes.
 fn narrow_replacements(change_set: &mut ChangeSet<'_>, token: &AnyToken, names: &[San]) -> Result<(), Abort> {
     let AnyToken::Node(token) = token else { return Ok(()) };
     let mut removed = token.sans.clone();
@@ -144,14 +144,14 @@ fn limit_workers(change_set: &mut ChangeSet<'_>, token: &TokenId, names: &[San])
     for worker in nodes::active_of_role(change_set.view, Role::Worker)? {
         if worker.admitted_by == Some(*token) {
             apps::revoke_lost_names(change_set, &worker, names)?;
-            // A name may be back, so the worker repeats its refused requests.
+            // A SAN may be permitted again, so the worker repeats its refused requests.
             change_set.wake_watchers();
         }
     }
     Ok(())
 }
 
-/// Writes them, and revokes the certificates of programs whose workers lose a name.
+/// Writes a token's terms and SANs, and revokes the application certificates of workers that lose a SAN.
 pub(super) fn write_terms(
     change_set: &mut ChangeSet<'_>,
     token: AnyToken,
