@@ -160,8 +160,8 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
 /// Returns the issuers whose keys `manager` should share, unless they are in a PKCS#11 token.
 ///
 /// Keys of node issuers are sealed like the root's key, so the root must be online. A compromise distrusts every shared
-/// issuer, so the issuer of the manager's own certificate stays private. Sharing also waits until an exposed root is replaced, or
-/// nodes would have to renew twice.
+/// issuer, so the issuer of the manager's own certificate stays private. Sharing also waits until an exposed root is
+/// replaced, or nodes would have to renew twice.
 pub fn keys_to_share(
     view: &dyn View,
     manager: &SpiffeId,

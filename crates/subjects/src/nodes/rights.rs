@@ -70,7 +70,7 @@ pub(crate) fn check_confirmed(view: &dyn View, by: &SpiffeId, needed: Grant) -> 
 }
 
 /// Refuses to revoke the last manager or the last admin: the cluster could not be repaired without one. An admin enrolled by
-/// a join rule expires with its certificate, so is no substitute for a permanent admin. Nor is one unconfirmed after a restore.
+/// a join rule expires with its certificate, so is no substitute. Nor is an admin who is unconfirmed after a restore.
 pub(crate) fn check_not_last(view: &dyn View, node: &NodeRecord) -> Result<(), Abort> {
     let what = match (node.identity.role, node.grant) {
         (Role::Manager, _) => "manager",
