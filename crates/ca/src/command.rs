@@ -61,17 +61,17 @@ pub enum Command {
     } = 6,
     /// Sends a directive to a node.
     Direct { node: SpiffeId, directive: Directive, by: SpiffeId } = 7,
-    /// Adds an issuer whose leaf certificates are accepted.
+    /// Adds an issuer, so that its leaf certificates are accepted.
     AddIssuer {
         /// The issuer's certificate, signed by an active root.
         der: Vec<u8>,
         by: SpiffeId,
     } = 8,
-    /// Gives a node of role manager its member number and its issuer. It may then replicate and sign.
+    /// Gives a node of role manager its member number and its issuer. The manager may then replicate and sign.
     RegisterManager(RegisterManager) = 9,
     /// Sets the address of a manager. The first such command gives the first manager its member number.
     SetManagerAddress {
-        /// The manager, which sends this itself.
+        /// The manager, which is also the requester.
         node: SpiffeId,
         /// The address for the other managers, `host:port`.
         address: String,
@@ -87,7 +87,7 @@ pub enum Command {
     } = 12,
     /// Distrusts the issuers of a removed manager.
     DistrustIssuers {
-        /// The manager's former member number.
+        /// The member number that the manager had.
         member: u64,
         by: SpiffeId,
     } = 13,
@@ -102,30 +102,30 @@ pub enum Command {
     } = 31,
     /// Replaces the root.
     RotateRoot(RotateRoot) = 40,
-    /// Finishes the last root rotation: ends the trust in the replaced root.
+    /// Finishes the last root rotation: ends the trust in the previous root.
     FinishRootRotation {
         /// The new root of the rotation. The command is refused if another root signs by then.
         signing: Sha256,
         by: SpiffeId,
     } = 41,
-    /// Undoes the last root rotation: the replaced root signs again.
+    /// Undoes the last root rotation: the previous root signs again.
     UndoRootRotation {
         /// The new root of the rotation. The command is refused if another root signs by then.
         signing: Sha256,
         by: SpiffeId,
     } = 42,
-    /// Accepts certificates of a CA outside the cluster, and records those that it issued. Repeated for more
-    /// certificates than fit into one command.
+    /// Imports a CA: accepts its certificates, and records those that it has issued. The command is repeated if the
+    /// certificates do not fit into one.
     AdoptCa(AdoptCa) = 45,
-    /// Publishes the CRL of the adopted root, or of a CA below it.
+    /// Publishes the CRL of the imported root, or of a CA below that root.
     AdoptIssuer { issuer: AdoptedIssuer, by: SpiffeId } = 54,
-    /// Ends the trust in the adopted CA.
+    /// Distrusts the imported CA.
     DistrustAdoptedCa { by: SpiffeId } = 46,
     /// Changes the cluster's policy.
     SetPolicy { policy: Policy, by: SpiffeId } = 47,
-    /// Changes the address at which the cluster publishes its revocation lists.
+    /// Changes the URL at which the cluster publishes its CRLs.
     SetPublicUrl {
-        /// The address in later certificates; `None` if they have none.
+        /// The URL in later certificates; `None` for no URL.
         url: Option<PublicUrl>,
         by: SpiffeId,
     } = 49,
@@ -142,7 +142,7 @@ pub enum Command {
     /// Permits the log and the state to use a feature.
     UseFeature {
         feature: String,
-        /// The member numbers of the managers that support it. Refused unless these are all managers.
+        /// The member numbers of the managers that support the feature. The command is refused if a manager is missing.
         members: Vec<u64>,
         /// The manager that asked the others.
         by: SpiffeId,
@@ -160,17 +160,17 @@ pub enum Command {
         reason: Reason,
         by: SpiffeId,
     } = 52,
-    /// A command about external clients, which get their certificates over ACME.
+    /// A command about applications and ACME clients.
     Service(ServiceCommand) = 80,
-    /// An event in the life of the cluster.
+    /// A life-cycle command.
     LifeCycle(LifeCycleCommand) = 90,
-    /// Changes a part of a record, and keeps the rest.
+    /// Changes some fields of a record, and keeps the others.
     Amend { amendment: Amendment, by: SpiffeId } = 91,
 }
 
 impl Command {
     /// Returns the feature that a manager needs in order to decode this command; `None` if the first released
-    /// version can. The command is not proposed before the feature is in use. A new kind of command names its
+    /// version can. The command is not proposed before the feature is in use. A new kind of command must name its
     /// feature here.
     pub fn feature(&self) -> Option<Feature> {
         match self {
@@ -185,8 +185,8 @@ impl Command {
             Command::Amend { .. } => Some(Feature::SafeDefaults),
             Command::Service(command) => Some(command.feature()),
             Command::LifeCycle(command) => command.feature(),
-            // These two enable features: the first is only proposed if every manager supports features, and
-            // the second only after it.
+            // These two commands enable features. The first is proposed only if every manager supports features, and
+            // the second only after the first.
             Command::UseFeature { .. } | Command::RegisterManagerWithFeatures { .. } => None,
             Command::Genesis(_)
             | Command::CreateToken(_)
@@ -210,7 +210,7 @@ impl Command {
     }
 }
 
-/// A certificate that one of the cluster's issuers signed but that is not on record; a manager saw it in a
+/// A certificate that one of the cluster's issuers signed but that is not in the database. A manager saw it in a
 /// handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct UnrecordedCert {
@@ -229,7 +229,7 @@ pub struct UnrecordedCert {
 pub struct Genesis {
     /// The cluster's name.
     pub cluster: ClusterName,
-    /// The lifetimes of its certificates.
+    /// The lifetimes of the cluster's certificates.
     pub settings: Settings,
     /// The cluster's root.
     pub root_der: Vec<u8>,

@@ -70,8 +70,8 @@ pub fn apply(
     apply_from(store, at, command, None)
 }
 
-/// Calls [`apply`] for a command that was requested from the address `from`, and puts that address in the
-/// audit record.
+/// Calls [`apply`] for a command that was requested from the address `from`, and records that address in the
+/// audit log.
 ///
 /// # Errors
 /// Those of [`apply`].
@@ -112,19 +112,19 @@ pub(crate) fn execute(
         journal::note_withdrawals(&mut change_set)?;
     }
     note_history(&mut change_set)?;
-    // Whoever waits for this revision waits until the nodes have the journal too.
+    // A caller that waits for this revision then also waits until the nodes have the journal entries.
     if let Reply::Done { revision } | Reply::Revoked { revision, .. } = &mut reply {
         *revision = change_set.next_epoch().revision.max(*revision);
     }
     Ok((reply, change_set.finish()?))
 }
 
-/// Keeps what later decisions need of this command.
+/// Adds this command's events to the history that later decisions read.
 fn note_history(change_set: &mut ChangeSet<'_>) -> Result<(), StoreError> {
     if !change_set.has_safe_defaults()? {
         return Ok(());
     }
-    // Only a correction of the time has written such rows itself.
+    // Only a time correction has already written history rows in this command.
     let corrected = (change_set.at < change_set.cluster.last_at).then(|| change_set.after());
     let mut history = History::of(corrected.as_ref().map_or(change_set.view, |after| after))?;
     change_set.audited.iter().try_for_each(|record| history.note(record))?;
@@ -132,7 +132,7 @@ fn note_history(change_set: &mut ChangeSet<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Passes a command to its subject.
+/// Dispatches a command to the module of its subject.
 fn carry_out(change_set: &mut ChangeSet<'_>, command: &Command) -> Result<Reply, Abort> {
     Ok(match command {
         Command::Genesis(_) => return Err(Refusal::NotInitialised.into()),
@@ -188,8 +188,8 @@ fn carry_out(change_set: &mut ChangeSet<'_>, command: &Command) -> Result<Reply,
     })
 }
 
-/// Returns true for a restore, for the commands that put on record what it has lost, and for a correction of the time. They
-/// withdraw nothing anew, unless they find misuse or distrust an issuer: then they write the entries themselves.
+/// Returns true for a restore, for the commands that record what a restore has lost, and for a time correction. These need
+/// no new journal entries, unless they find misuse or distrust an issuer: then they write the entries themselves.
 fn repeats_history(command: &Command) -> bool {
     use LifeCycleCommand::{
         BeginGeneration, ConfirmKept, ConfirmKeptWithSalt, RecordChain, RecoverWithdrawal, SetTimeBack,

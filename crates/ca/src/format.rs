@@ -88,7 +88,7 @@ pub fn decode_logged(bytes: &[u8]) -> Result<(Command, Option<IpAddr>), Malforme
     Ok((command, Some(from)))
 }
 
-/// Returns true if a command of the log sets the cluster's time back. Reads only its tags.
+/// Returns true if a logged command sets the cluster's time back. Reads only the command's tags.
 pub fn sets_time_back(bytes: &[u8]) -> bool {
     let tags = || {
         let mut from = Reader::new(bytes);

@@ -1,4 +1,4 @@
-//! The response to a compromised manager or operator. It calls the subjects, and none calls it.
+//! The response to a compromised manager or operator. This module calls `certus_subjects`, never the reverse.
 
 mod confirm;
 mod managers;

@@ -5,7 +5,7 @@
 //!
 //! 1. [`plan_join`] or [`plan_renew`] decides whether a node gets a certificate, and its content.
 //! 2. The manager draws a serial and signs the certificate with its issuer's key.
-//! 3. [`Command::Admit`] or [`Command::Renew`] takes it through the log.
+//! 3. [`Command::Admit`] or [`Command::Renew`] takes the certificate through the log.
 //! 4. [`apply`] repeats the plan on every replica, compares the certificate with it, and records it.
 //!    Only then may the certificate be sent (I4).
 

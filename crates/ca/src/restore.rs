@@ -1,4 +1,4 @@
-//! Restores, recoveries and corrections of the clock. They call the subjects, and none calls them.
+//! Restores, recoveries and clock corrections. This module calls `certus_subjects`, never the reverse.
 
 mod check;
 mod clock;

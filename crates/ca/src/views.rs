@@ -1,12 +1,12 @@
-//! The life cycle of holders and credentials, as pure functions of the state.
+//! Read-only views of the life cycle of certificate owners and credentials, as pure functions of the state.
 //!
 //! An event commits one fact. Everything else is derived here:
 //!
-//! - [`standing`]: whether a holder is accepted, and whether it may or must renew.
-//! - [`permits`](crate::permits): what a credential gives now.
+//! - [`standing`]: whether an owner's certificate is accepted, and whether the owner may or must renew.
+//! - [`permits`](crate::permits): what a credential allows now.
 //! - [`next_steps`]: the commands that are due, which the leader proposes.
 //! - [`preview`]: what commands do, to whom, and what remains to do.
-//! - [`checklist`]: the steps that operators have left after an incident or a root rotation.
+//! - [`checklist`]: the tasks that remain for operators after an incident or a root rotation.
 //!
 //! A planned change requests renewals and waits for them. Only a compromise or a revocation closes
 //! connections.

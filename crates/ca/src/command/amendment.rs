@@ -19,7 +19,7 @@ use super::life_cycle::LifeCycleCommand;
 pub enum Amendment {
     /// Changes these settings of the cluster, all or none.
     Settings(Vec<Setting>) = 2,
-    /// Changes the terms and the names of a token of either kind.
+    /// Changes the terms and the SANs of a join token or of EAB credentials.
     Terms {
         token: TokenId,
         /// See [`Terms::leaf_lifetime`](certus_subjects::tokens::Terms::leaf_lifetime).
@@ -28,13 +28,13 @@ pub enum Amendment {
         forget_after: Option<Option<Lifetime>>,
         /// See [`Terms::profiles`](certus_subjects::tokens::Terms::profiles).
         profiles: Option<Vec<ServiceProfile>>,
-        /// The names to add.
+        /// The SANs to add.
         added: Vec<TokenName>,
-        /// The names to remove.
+        /// The SANs to remove.
         removed: Vec<TokenName>,
     } = 3,
-    /// Replaces an admission rule by one that its author has derived from it. The parts of a rule depend on each other,
-    /// so this is refused if the rule was changed or suspended since.
+    /// Replaces a join rule with an edited copy. The parts of a rule depend on each other, so the amendment is refused
+    /// if the rule was changed or suspended after the author read it.
     Rule {
         rule: Box<AdmissionRule>,
         /// The version that the author has read.
@@ -43,7 +43,7 @@ pub enum Amendment {
 }
 
 impl Amendment {
-    /// Returns the commands that write whole records, with the other fields as `view` has them.
+    /// Returns the commands that write whole records. Unchanged fields are taken from `view`.
     ///
     /// # Errors
     /// A [`StoreError`] if the store is damaged.

@@ -8,15 +8,15 @@ use certus_subjects::apps::{
 use certus_subjects::format::Persist;
 use certus_subjects::tokens::{CreateServiceToken, TokenOptions};
 
-/// One change about services. All of them need the feature
+/// A command about applications or ACME clients. Every such command needs the feature
 /// [`Services`](certus_pki::Feature::Services).
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[repr(u8)]
 #[expect(missing_docs, reason = "the names of most fields say all")]
 pub enum ServiceCommand {
-    /// Creates a token for ACME accounts.
+    /// Creates EAB credentials.
     CreateToken(CreateServiceToken) = 1,
-    /// Creates a token for ACME accounts that has options, or no expiry.
+    /// Creates EAB credentials that have options, or no expiry.
     CreateTokenWith {
         /// The properties that every token has.
         create: CreateServiceToken,
@@ -24,7 +24,7 @@ pub enum ServiceCommand {
         /// True if the token does not expire. Its `ttl` is ignored then.
         until_revoked: bool,
     } = 12,
-    /// Adds a manager's issuer for services, or replaces its certificate after the root was replaced. By a manager.
+    /// Adds a manager's issuer for applications, or replaces its certificate after a root rotation. By a manager.
     AddIssuer {
         /// The issuer's certificate, signed by the root that signs now.
         der: Vec<u8>,
@@ -64,7 +64,7 @@ pub enum ServiceCommand {
         /// The manager that has checked the request.
         by: SpiffeId,
     } = 9,
-    /// Records the certificate of a service.
+    /// Records the certificate of an application.
     Issue {
         request: ServiceRequest,
         planned_at: UnixTime,
@@ -72,18 +72,18 @@ pub enum ServiceCommand {
         der: Vec<u8>,
         by: SpiffeId,
     } = 6,
-    /// Asks the holder of a certificate to renew it now.
+    /// Asks the owner of a certificate to renew it now.
     RequestRenewal { cert: CertId, by: SpiffeId } = 7,
-    /// Revokes a certificate at the request of its holder.
+    /// Revokes a certificate at the request of its owner.
     Revoke {
         cert: CertId,
         reason: Reason,
-        /// The account that requests it; `None` if the certificate's own key does.
+        /// The requesting account; `None` if the request is signed with the certificate's key.
         account: Option<AccountId>,
         /// The manager that has checked the request.
         by: SpiffeId,
     } = 8,
-    /// Adds rules for a workload, and confirms those of them that are suspended.
+    /// Adds rules for a workload, and confirms those that exist and are suspended.
     AllowWorkload {
         workload: NodeId,
         /// The patterns of the workers' ids.
@@ -92,11 +92,11 @@ pub enum ServiceCommand {
     } = 10,
     /// Confirms the suspended rules of all workloads that were allowed before a time. By an admin.
     ConfirmRules {
-        /// The earliest time of the intrusion.
+        /// The earliest time at which the compromise can have begun.
         unchanged_since: UnixTime,
         by: SpiffeId,
     } = 13,
-    /// Removes rules of a workload, and revokes its certificates on the workers that no rule is left for.
+    /// Removes rules of a workload, and revokes its certificates on the workers that no remaining rule matches.
     ForbidWorkload {
         workload: NodeId,
         /// The patterns of these rules; empty for all.

@@ -1,6 +1,6 @@
-//! Plans the commands that do what an operator means by a revocation or a block.
+//! Expands an operator's revocation or block into the commands that carry it out in full.
 //!
-//! Managers plan before they propose, so the log has only commands that every version decides alike (I2).
+//! Managers expand a command before they propose it, so every version decides the logged commands alike (I2).
 
 use certus_pki::defaults::BACKDATE;
 use certus_pki::{CertId, Certificate, Grant, Reason, Role, SpiffeId};
@@ -15,10 +15,10 @@ use super::Command;
 use super::life_cycle::LifeCycleCommand;
 use crate::restore::unrecorded;
 
-/// Returns the commands that carry out the withdrawal `typed` in full. Any other command is returned as it is.
+/// Returns the commands that carry out the revocation or block `typed` in full. Any other command is returned unchanged.
 ///
-/// A certificate stands for its node if it is the newest, or if its key was stolen: the node's other certificates
-/// would renew otherwise. An admin who names an operator's key as stolen also withdraws what the thief has made with it.
+/// Revoking a node's newest certificate, or a compromised one, revokes the node: its other certificates could renew otherwise.
+/// If an admin reports an operator's key as compromised, what the attacker has created with that key is revoked too.
 pub fn plan_withdrawal(view: &dyn View, typed: Command) -> Result<Vec<Command>, StoreError> {
     let report = |node, by: &SpiffeId| LifeCycleCommand::ReportOperator { node, by: by.clone() }.into();
     Ok(match &typed {
@@ -59,24 +59,24 @@ pub fn plan_withdrawal(view: &dyn View, typed: Command) -> Result<Vec<Command>, 
     })
 }
 
-/// Returns the node that a revocation of `cert` is meant for; `None` if it is meant for that certificate alone.
+/// Returns the node to revoke with `cert`; `None` if the revocation applies to that certificate alone.
 fn node_for(view: &dyn View, cert: &CertId, reason: Reason) -> Result<Option<SpiffeId>, StoreError> {
     let Some(record) = nodes::cert(view, cert)? else { return Ok(None) };
     let is_stolen = reason == Reason::KeyCompromise;
     let is_meant = match nodes::node(view, &record.node)? {
         Some(node) => {
-            // A replacement has revoked the certificates of the id's former holder, and must stay.
+            // A replacement has revoked the certificates of the id's previous owner. The new owner must not be revoked.
             let is_own = node.admitted_at <= record.issued_at
                 || (record.revoked.is_none() && node.admitted_at <= record.not_after);
             node.newest == *cert || (is_stolen && is_own)
         }
-        // A node by a rule is deleted when it expires, and could join again.
+        // A node that a join rule has enrolled is deleted when it expires, and could join again.
         None => is_stolen || nodes::last_cert_of(view, &record.node)? == Some(*cert),
     };
     Ok(is_meant.then_some(record.node))
 }
 
-/// Returns the node for which a certificate stands that a restore has lost: it is newer than those on record.
+/// Returns the node to block with a certificate that a restore has lost. Such a certificate is newer than the recorded ones.
 fn node_for_unrecorded(
     view: &dyn View,
     chain: &[Vec<u8>],
@@ -85,7 +85,7 @@ fn node_for_unrecorded(
     let Some(leaf) = chain.first().and_then(|der| Certificate::from_der(der).ok()) else { return Ok(None) };
     let issued_at = leaf.not_before.plus(BACKDATE);
     let node = separate_refusal(unrecorded(view, issued_at, chain))?.ok().and_then(|found| found.node);
-    // The grant of such an operator is not on record, so only an admin may block her.
+    // The grant of such an operator is not in the database, so only an admin may block the operator.
     let is_admin = separate_refusal(require_grant(view, by, Grant::Admin))?.is_ok();
     let may_block = |node: &SpiffeId| node.role == Role::Worker || (node.role == Role::Client && is_admin);
     let Some(node) = node.filter(may_block) else { return Ok(None) };
@@ -105,7 +105,7 @@ fn stolen_operators(
         BlockTarget::Address(address) => blocks::clients_with_address(view, address)?,
         BlockTarget::Subject(subject) => {
             let admitted = rules::admitted(view)?.into_iter();
-            admitted.filter(|(_, own)| own.subject == *subject).map(|(node, _)| node.identity).collect()
+            admitted.filter(|(_, admission)| admission.subject == *subject).map(|(node, _)| node.identity).collect()
         }
     };
     let mut stolen = Vec::new();

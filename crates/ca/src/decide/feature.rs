@@ -1,7 +1,7 @@
-//! Features of the log and the state: one is used only after every manager has stated that it supports it.
+//! Features of the log and the state. A feature is used only after every manager has stated its support.
 //!
 //! A manager would stop at the first command that it cannot decode. So no feature is used before all managers
-//! support it, and no manager without it can join afterwards (`docs/internals/decisions/0011-features.md`).
+//! support it, and no manager that lacks it can join afterwards (`docs/internals/decisions/0011-features.md`).
 
 use certus_pki::SpiffeId;
 use certus_subjects::audit::Event;
@@ -11,8 +11,8 @@ use certus_subjects::managers;
 
 use super::migration;
 
-/// Puts a feature into use. `members` are the managers that confirmed the feature; a manager that joined
-/// later has not.
+/// Enables a feature. `members` are the managers that confirmed their support. The command is refused if another
+/// manager has joined since.
 pub(super) fn use_feature(
     change_set: &mut ChangeSet<'_>,
     feature: &str,

@@ -40,7 +40,7 @@ pub(super) fn genesis(
     let accepted = IssuerRef { key_hash: issuer.key_hash(), not_after: issuer.not_after };
     let bundle = Bundle::new(genesis.cluster.clone(), epoch, vec![root.clone()], [accepted], []);
     check_issuer(&issuer, &parse_certificate("root", &genesis.root_der)?)?;
-    // The first certificates decide the form, so the genesis of an earlier version keeps its meaning (I2).
+    // The first certificates decide the subject's form, so the genesis of an earlier version keeps its meaning (I2).
     let has_role = Certificate::from_der(&genesis.manager_der).is_ok_and(|first| first.subject.contains('/'));
     let form = if has_role { NodeSubject::RoleAndId } else { NodeSubject::Id };
     let manager = check_initial_cert(genesis, &bundle, &issuer, at, form, Role::Manager)?;
@@ -62,7 +62,7 @@ pub(super) fn genesis(
         ClusterConstants { name: genesis.cluster.clone(), settings: genesis.settings, founded_at: at };
     change_set.put(CONSTANTS, &constants);
     if has_role {
-        // Since ever: this cluster has no certificate with a bare id.
+        // In effect from the start: this cluster has no certificate with a bare id.
         change_set.put(ROLE_IN_SUBJECT, &Since { at: UnixTime::default() });
     }
     put_root(&mut change_set, &root, genesis.root_key_sealed.clone());

@@ -1,4 +1,4 @@
-//! Passes the commands of the feature `life-cycle`, and of later ones, to their subjects.
+//! Dispatches the commands of the feature `life-cycle`, and of later features, to the modules of their subjects.
 
 use certus_pki::{Certificate, Feature, Grant, Serial, error_code};
 use certus_subjects::audit::{Event, LifeCycleEvent};
@@ -147,7 +147,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
             blocks::record_name_sources(change_set, std::slice::from_ref(source))?;
         }
         LifeCycleCommand::RecordLogin { subject, shown, absence, by_claim, .. } => {
-            // The join that follows has the audit record.
+            // The join that follows writes the audit record.
             return blocks::record_login(change_set, subject, *shown, absence, by_claim, by);
         }
         LifeCycleCommand::AdmitByRule { request, planned_at, der, .. } => {
@@ -178,7 +178,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
     Ok(Reply::Done { revision: change_set.next_epoch().revision })
 }
 
-/// Returns the audit event of a command, also of a refused one.
+/// Returns the audit event of a command, whether it is accepted or refused.
 pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event, StoreError> {
     use LifeCycleCommand as Command;
     Ok(Event::LifeCycle(match command.clone() {
@@ -282,7 +282,7 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
     }))
 }
 
-/// Returns the identity or the first name of a chain's first certificate, and its serial.
+/// Returns the identity or the first SAN of a chain's leaf, and the leaf's serial.
 fn describe_leaf(chain: &[Vec<u8>]) -> (String, Option<Serial>) {
     let Some(leaf) = chain.first().and_then(|der| Certificate::from_der(der).ok()) else {
         return (String::new(), None);

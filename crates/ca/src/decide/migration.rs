@@ -1,4 +1,4 @@
-//! Writes the rows that a feature keeps from now on, for what earlier versions have recorded without them.
+//! Migrations: when a feature is enabled, they derive its rows from the data that earlier versions have recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use certus_subjects::suspensions::{
 use certus_subjects::tokens::{self, AnyToken};
 use certus_subjects::{issuers, roots};
 
-/// Incidents, and the number of each incident that suspends a credential.
+/// The incidents, and each suspended credential with the number of an incident that suspends it.
 type Implied = (Vec<Incident>, Vec<(Credential, u64)>);
 
 /// Runs once, when `feature` comes into use.
@@ -29,7 +29,7 @@ pub(super) fn migrate(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<(
         Some(Feature::Withdrawals) => {
             blocks::implied_blocks(change_set.view, change_set.at)?
                 .iter()
-                .for_each(|one| put_block(change_set, one));
+                .for_each(|block| put_block(change_set, block));
             begin_incidents(change_set)?;
         }
         Some(Feature::Journal) => {
@@ -79,7 +79,7 @@ fn begin_life_cycle(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     Ok(())
 }
 
-/// Sorts the valid certificates of earlier versions into series. Those versions grouped them by the first name alone.
+/// Sorts the valid certificates of earlier versions into series. Those versions grouped them by the first SAN alone.
 fn begin_series(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     let mut series: BTreeMap<Sha256, Vec<ServiceCert>> = BTreeMap::new();
     for cert in apps::live_service_certs(change_set.view, change_set.at)? {
@@ -91,7 +91,7 @@ fn begin_series(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
         }
     }
     for (key, mut certs) in series {
-        // Of two certificates from the same second, the one that is not replaced is the later one.
+        // Of two certificates from the same second, the replaced certificate is the earlier.
         certs.sort_by_key(|cert| (cert.issued_at, cert.replaced_by.is_none()));
         let Some(last) = certs.pop() else { continue };
         change_set.put(SERIES.at(key), &last.cert);
@@ -121,8 +121,8 @@ fn begin_incidents(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     Ok(())
 }
 
-/// Returns the incidents in the audit log of earlier versions. Those recorded only the start of a suspension, so it
-/// belongs to the incident of that time and to all later ones.
+/// Returns the incidents in the audit log of earlier versions. Those versions recorded only the start of a suspension,
+/// so a suspension belongs to the incident of that time and to all later incidents.
 fn implied_incidents(view: &dyn View) -> Result<Implied, StoreError> {
     let kinds = [Suspendable::Accounts, Suspendable::WorkloadRules, Suspendable::AdmissionRules];
     let all = kinds.into_iter().map(|kind| suspended(view, kind)).collect::<Result<Vec<_>, _>>()?.concat();
@@ -152,7 +152,7 @@ fn implied_incidents(view: &dyn View) -> Result<Implied, StoreError> {
         incidents.extend(name.map(|name| Incident { number, name, at: record.at, audit: record.number }));
     })?;
     let of = |(credential, since): (Credential, UnixTime)| {
-        incidents.iter().filter(move |one| since <= one.at).map(move |one| (credential, one.number))
+        incidents.iter().filter(move |incident| since <= incident.at).map(move |incident| (credential, incident.number))
     };
     let suspensions = all.into_iter().flat_map(of).collect();
     Ok((incidents, suspensions))

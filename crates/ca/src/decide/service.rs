@@ -1,4 +1,4 @@
-//! Passes the commands about applications and ACME clients to their subjects.
+//! Dispatches the commands about applications and ACME clients to the modules of their subjects.
 
 use certus_pki::Sha256;
 use certus_subjects::apps::{

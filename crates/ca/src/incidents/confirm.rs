@@ -14,15 +14,15 @@ use certus_subjects::nodes::require_grant;
 use certus_subjects::rules::{self, RuleRecord};
 use certus_subjects::suspensions::{self, Credential, Incident, Suspendable, Suspension, put_suspension};
 
-/// An admin's statement that the intrusion of some incidents began at `since` or later.
+/// An admin's statement that the compromise in some incidents began at `since` or later.
 pub(crate) struct Confirmation {
     pub(crate) since: UnixTime,
-    /// `None` without the feature: then it holds for every suspension.
+    /// `None` without the feature `withdrawals`: the confirmation then applies to every suspension.
     incidents: Option<Vec<Incident>>,
 }
 
 impl Confirmation {
-    /// Checks a command. `names` are its incidents, if it has any.
+    /// Validates a confirmation. `names` are the incidents that the command names, if any.
     pub(crate) fn of(
         change_set: &ChangeSet<'_>,
         kind: Suspendable,
@@ -31,7 +31,7 @@ impl Confirmation {
         by: &SpiffeId,
     ) -> Result<Confirmation, Abort> {
         require_grant(change_set.view, by, Grant::Admin)?;
-        // A typing error must not confirm what the intruder has made.
+        // A mistyped time must not confirm what the attacker has created.
         if since > change_set.at.plus(PLAN_TOLERANCE) {
             return Err(Refusal::out_of_bounds("time of the compromise", "one in the past", since).into());
         }
@@ -39,7 +39,7 @@ impl Confirmation {
             true => Some(suspensions::confirmed_incidents(change_set.view, kind, names, since)??),
             false => None,
         };
-        // A time after the report would confirm all that the intruder has made.
+        // A time after the report would confirm everything that the attacker has created.
         let is_checked = !names.is_empty() || change_set.has_safe_defaults()?;
         let mut checked = incidents.iter().flatten().filter(|_| is_checked);
         if let Some(earlier) = checked.find(|incident| incident.at < since) {
@@ -49,10 +49,10 @@ impl Confirmation {
         Ok(Confirmation { since: cluster::earliest_record_of(change_set.view, since)?, incidents })
     }
 
-    /// Sets the blocks again that were ended during the intrusion into a manager, which can write in any name.
+    /// Restores the blocks that were removed while a manager was compromised. A manager can write in any name.
     pub(crate) fn undo_ends_of_blocks(&self, change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-        let of_managers = self.incidents.iter().flatten().filter(|one| one.is_of_manager());
-        let Some(report) = of_managers.map(|one| one.audit).max() else { return Ok(()) };
+        let of_managers = self.incidents.iter().flatten().filter(|incident| incident.is_of_manager());
+        let Some(report) = of_managers.map(|incident| incident.audit).max() else { return Ok(()) };
         let mut ended = Vec::new();
         for PastChange { number, at, event } in
             History::of(change_set.view)?.changes(Topic::BlockEnd(None))?
@@ -64,7 +64,7 @@ impl Confirmation {
         blocks::set_again(change_set, ended.iter())
     }
 
-    /// Confirms a suspended credential that has not changed since. Returns true if no incident suspends it any more.
+    /// Confirms a suspended credential that is unchanged since `self.since`. Returns true if no incident still suspends it.
     pub(crate) fn frees(
         &self,
         change_set: &mut ChangeSet<'_>,
@@ -72,15 +72,15 @@ impl Confirmation {
     ) -> Result<bool, Abort> {
         let Some(incidents) = &self.incidents else { return Ok(true) };
         let all = suspensions::suspensions_of(change_set.view, credential)?;
-        let is_meant = |one: &Suspension| incidents.iter().any(|incident| incident.number == one.incident);
-        if !all.iter().any(|one| is_meant(one) && one.confirmed.is_none()) {
-            return Ok(all.iter().all(|one| one.confirmed.is_some()));
+        let is_meant = |suspension: &Suspension| incidents.iter().any(|incident| incident.number == suspension.incident);
+        if !all.iter().any(|suspension| is_meant(suspension) && suspension.confirmed.is_none()) {
+            return Ok(all.iter().all(|suspension| suspension.confirmed.is_some()));
         }
         let mut is_free = true;
         for one in all {
             let confirmed = match one.confirmed {
                 None if is_meant(&one) => Some((change_set.at, change_set.next_audit_number())),
-                // The intruder may have confirmed an earlier incident. A time after the report does not rule that out.
+                // The attacker may have confirmed an earlier incident. A time after the report does not rule that out.
                 Some((at, audit))
                     if !is_meant(&one)
                         && incidents.iter().any(|later| {
@@ -143,7 +143,7 @@ fn confirm_accounts(change_set: &mut ChangeSet<'_>, confirmation: &Confirmation)
     Ok(())
 }
 
-/// Confirms rules by their time: a compromised manager can forge everything else.
+/// Confirms join rules by the time of their last change: a compromised manager can forge everything else.
 fn confirm_admission_rules(change_set: &mut ChangeSet<'_>, confirmation: &Confirmation) -> Result<(), Abort> {
     for record in rules::admission_rules(change_set.view)? {
         if record.suspended_at.is_some()
@@ -156,7 +156,7 @@ fn confirm_admission_rules(change_set: &mut ChangeSet<'_>, confirmation: &Confir
     Ok(())
 }
 
-/// Confirms rules by their time: a compromised manager can forge everything else.
+/// Confirms workload rules by the time at which they were allowed: a compromised manager can forge everything else.
 pub(crate) fn confirm_workload_rules(
     change_set: &mut ChangeSet<'_>,
     confirmation: &Confirmation,

@@ -18,8 +18,8 @@ use super::manager_compromised;
 use crate::command::Command;
 use crate::command::life_cycle::LifeCycleCommand;
 
-/// Ends the trust in an adopted CA if `command` reports a theft by which its certificates can be forged: that of its key, which
-/// the managers have, or that of a root which it has signed and cannot revoke.
+/// Distrusts an imported CA if `command` reports a compromise that lets the attacker forge certificates below that CA. That is
+/// so if the managers have the CA's key, or if the CA has signed the compromised root and cannot revoke it.
 pub(crate) fn distrust_if_exposed(change_set: &mut ChangeSet<'_>, command: &Command) -> Result<(), Abort> {
     let is_of_root = match command {
         Command::RemoveManager { compromised: true, .. }
@@ -33,16 +33,16 @@ pub(crate) fn distrust_if_exposed(change_set: &mut ChangeSet<'_>, command: &Comm
     let chains = roots::root_rotation(change_set.view)?
         .map(|rotation| rotation.trusted.intermediates)
         .unwrap_or_default();
-    // Workers deliver the adopted root only if the cluster publishes its list.
+    // Workers deliver the imported root only if the cluster publishes its CRL.
     let vouches = is_of_root && !issuers.is_empty() && chains.iter().any(|ca| ca.verify_signed_by(&root));
-    if vouches || issuers.iter().any(|one| !one.key_sealed.is_empty()) {
+    if vouches || issuers.iter().any(|issuer| !issuer.key_sealed.is_empty()) {
         let root = roots::delete_adopted(change_set)?.key_hash();
         change_set.audit(command.requester().cloned(), Event::AdoptedCaDistrusted { root: Some(root) }, None);
     }
     Ok(())
 }
 
-/// Completes the removal of a compromised manager, or reports one that was removed by plan or is lost with a restore.
+/// Completes the removal of a compromised manager. Also reports a manager that was removed as planned, or lost in a restore.
 pub(crate) fn report_manager(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -68,7 +68,7 @@ pub(crate) fn report_manager(
         None => contain_compromise(change_set, node, by)?,
     };
     distrust_lost(change_set)?;
-    // The block's entry in the journal repeats the report after another restore.
+    // The block's journal entry repeats the report after another restore.
     if record.is_none()
         && let Some(block) = blocks::block_for_id(change_set, node, Reason::KeyCompromise)?
     {
@@ -78,8 +78,8 @@ pub(crate) fn report_manager(
     let own = nodes::live_certs(change_set.view, by, change_set.at)?;
     for other in own.iter().filter(|other| other.cert != *cert && other.issued_at <= compromise.at) {
         change_set.revoke(other, Reason::PrivilegeWithdrawn);
-        // After two forged renewals, the reporter's own certificate would renew no more.
-        if other.cert == reporter.newest && own.iter().any(|own| own.cert == *cert) {
+        // After two forged renewals, the reporter's own certificate could no longer renew.
+        if other.cert == reporter.newest && own.iter().any(|known| known.cert == *cert) {
             change_set.put(NODES.at(by), &NodeRecord { newest: *cert, previous: None, ..reporter.clone() });
         }
     }
@@ -88,21 +88,21 @@ pub(crate) fn report_manager(
     Ok(())
 }
 
-/// Distrusts issuers, also those that are not on record. Only a removal ends the one that authenticates a manager.
-/// Returns true if one of them is not on record.
+/// Distrusts issuers, including unrecorded ones. The issuer that authenticates a manager is distrusted only by a removal.
+/// Returns true if one of the issuers is not in the database.
 pub(crate) fn distrust_issuers(
     change_set: &mut ChangeSet<'_>,
     distrusted: &[IssuerRef],
 ) -> Result<bool, Abort> {
     let kept = KeptTrust::default().with_distrusted(distrusted.to_vec());
     let kept = journal::unconfirmed(change_set.view, change_set.at, &kept)?;
-    // Nodes report only the issuers that sign node certificates. An attacker with one has all keys of that manager,
-    // and the shared ones.
+    // Nodes report only the issuers that sign node certificates. An attacker with such a key has all keys of that manager,
+    // and the shared keys.
     let is_named =
         |issuer: &IssuerView| kept.distrusted.iter().any(|named| named.key_hash == issuer.key_hash);
     let issuers = issuers::all_issuers(change_set.view, change_set.at)?;
     let mut members = BTreeSet::new();
-    // A manager that has given up an issuer goes on with its later keys.
+    // A manager that has abandoned an issuer continues with its later keys.
     let mut moved = BTreeSet::new();
     for issuer in issuers
         .iter()
@@ -131,8 +131,8 @@ pub(crate) fn distrust_issuers(
     Ok(!unrecorded.is_empty())
 }
 
-/// Distrusts the issuers from a lost time that may be a stolen manager's. Nodes accept them until they expire.
-/// Returns true if one was not distrusted yet.
+/// Distrusts the issuers that a restore has lost and that may belong to a compromised manager. Nodes would otherwise accept
+/// them until they expire. Returns true if such an issuer was not distrusted yet.
 pub(crate) fn distrust_lost(change_set: &mut ChangeSet<'_>) -> Result<bool, Abort> {
     let lost = issuers::lost_without_manager(&change_set.after(), change_set.at)?;
     Ok(!lost.is_empty() && distrust_issuers(change_set, &lost)?)
@@ -155,9 +155,9 @@ pub(crate) fn remove_compromised(
     end_membership(change_set, node, certs, true, by)
 }
 
-/// Withdraws the issuers whose keys the compromised manager `node` had, and the credentials that it may have created. It
-/// could write in any name, so only the reporter `by` remains an operator. Workers stay: otherwise the
-/// response would stop all traffic.
+/// Distrusts the issuers whose keys the compromised manager `node` had, and revokes or suspends the credentials that it may
+/// have created. The manager could write in any name, so only the reporter `by` remains an operator. Workers are not
+/// revoked, because that would stop all traffic.
 fn contain_compromise(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,

@@ -21,7 +21,7 @@ use super::operator_compromised;
 pub(crate) enum Reported {
     /// By this command.
     Now,
-    /// In a time that a restore has lost. The operators whom she had admitted were on record then, and were revoked.
+    /// In the period that a restore has lost. The operators whom she had enrolled were recorded then, and were revoked.
     BeforeRestore,
 }
 
@@ -30,29 +30,29 @@ pub(crate) enum Reported {
 #[derive(Default)]
 struct Traces {
     nodes: BTreeSet<SpiffeId>,
-    /// The admins of a backup among them, whom misuse has only confirmed. They stay, and need another confirmation.
+    /// The admins in `nodes` that come from a backup and were only confirmed by misuse. They need another confirmation.
     only_confirmed: BTreeSet<SpiffeId>,
-    /// True if the operator's own id was admitted anew in one of these ways.
+    /// True if the operator's own id was enrolled again in one of these ways.
     has_readmitted_herself: bool,
     tokens: BTreeSet<TokenId>,
-    /// Those among them that may have admitted operators in a time that a restore has lost.
+    /// The members of `tokens` that may have enrolled operators in a period that a restore has lost.
     with_lost_operators: BTreeSet<TokenId>,
-    /// The recorded operators who may be from these.
+    /// The recorded operators who may have joined with a token in `with_lost_operators`.
     possible_holders: BTreeSet<SpiffeId>,
-    /// The tokens whose names or terms they have changed, with what each gave before.
+    /// The tokens whose SANs or terms these operators have changed, each with its allowance before the change.
     changed_tokens: BTreeMap<TokenId, Allowance>,
     accounts: BTreeSet<AccountId>,
-    /// True if one of these operators confirmed accounts by their time.
+    /// True if one of these operators confirmed accounts by time.
     confirmed_all: bool,
-    /// True if one of them confirmed rules in that way.
+    /// True if one of these operators confirmed workload rules by time.
     confirmed_rules: bool,
-    /// The admission rules that one of them has set last.
+    /// The join rules that were last set by one of these operators.
     admission_rules: BTreeSet<NodeId>,
-    /// True if one of them confirmed admission rules.
+    /// True if one of these operators confirmed join rules.
     confirmed_admission: bool,
-    /// The blocks of clients, subjects and addresses that one of them has ended last.
+    /// The blocks of clients, subjects and addresses that were last removed by one of these operators.
     ended_blocks: Vec<Block>,
-    /// The ids that one of them has handed over last, each with its new subject.
+    /// The ids that were last handed over by one of these operators, each with its new subject.
     handed_over: BTreeMap<SpiffeId, TokenSubject>,
 }
 
@@ -64,7 +64,7 @@ impl Traces {
         operator: Option<&SpiffeId>,
         roles: &[Role],
     ) -> Result<(), Abort> {
-        // Their rules would admit them again.
+        // Otherwise their join rules would enrol these subjects again.
         for (node, subject) in self.handed_over.iter().filter(|(node, _)| roles.contains(&node.role)) {
             blocks::take_id(change_set, node, subject);
         }
@@ -79,7 +79,7 @@ impl Traces {
         nodes::revoke_without_blame(change_set, &others)
     }
 
-    /// Sets the ended blocks again, revokes the tokens, and suspends the rules and accounts.
+    /// Restores the removed blocks, revokes the tokens, and suspends the rules and accounts.
     fn withdraw_rights(
         &self,
         change_set: &mut ChangeSet<'_>,
@@ -107,7 +107,7 @@ impl Traces {
         })
     }
 
-    /// Revokes the certificates since `since` that these operators have issued by hand, or that their tokens and rules have given.
+    /// Revokes the certificates that these operators have issued since `since`, manually or through their tokens and rules.
     fn revoke_service_certs(&self, change_set: &mut ChangeSet<'_>, since: UnixTime) -> Result<(), Abort> {
         let mut rules = apps::workload_rules(change_set.view, None)?;
         rules.retain(|rule| self.nodes.contains(&rule.by) && since <= rule.allowed_at);
@@ -148,8 +148,8 @@ impl Traces {
         self.nodes.extend(Some(node).filter(|node| node != reporter));
     }
 
-    /// Collects the traces of `operator`. The reporter and the reporter's changes are exempt. `left` is her grant by a
-    /// withdrawal that a restore had lost; `None` after a compromise.
+    /// Collects the traces of `operator`. The reporter and the reporter's changes are exempt. `left` is the grant that
+    /// a journal entry lost in a restore had left to `operator`; `None` after a compromise.
     fn of(
         view: &dyn View,
         operator: &SpiffeId,
@@ -178,7 +178,7 @@ impl Traces {
                 }
                 Event::LifeCycle(LifeCycleEvent::AddressesRecorded { subject, addresses: own }) => {
                     addresses.extend(
-                        own.into_iter().map(|one| (subject.issuer.clone(), subject.sub.clone(), one)),
+                        own.into_iter().map(|address| (subject.issuer.clone(), subject.sub.clone(), address)),
                     );
                 }
                 Event::LifeCycle(LifeCycleEvent::AdmittedByRule {
@@ -200,7 +200,7 @@ impl Traces {
                                 false
                             })
                         });
-                    // The audit log does not say which rules a confirmation has brought back.
+                    // The audit log does not say which rules a confirmation has resumed.
                     let is_by_theirs = traces.admission_rules.contains(&rule)
                         || (traces.confirmed_admission && node.role == Role::Client);
                     if was_blocked || is_by_theirs {
@@ -239,7 +239,7 @@ impl Traces {
                     Suspendable::AdmissionRules => traces.confirmed_admission = true,
                 },
                 Event::LifeCycle(LifeCycleEvent::RulesConfirmed { .. }) => traces.confirmed_admission = true,
-                // An operator whom she has only shut out has got nothing from her.
+                // An operator whose grant was only set to `read` or less has gained nothing from the suspect.
                 Event::GrantChanged { grant, .. } if left.is_some() && grant <= Grant::Read => {}
                 Event::GrantChanged { node, .. } if node != *reporter => {
                     traces.only_confirmed.remove(&node);
@@ -277,9 +277,9 @@ impl Traces {
     }
 }
 
-/// Revokes an operator and, transitively, the operators that this one admitted, let back or changed the grant of. Revokes their
-/// joining managers, and suspends the accounts and rules that they created or changed. Sets the blocks again that they
-/// ended, except those of workers and managers: these are listed, as are the workers that they admitted.
+/// Revokes an operator and, transitively, the operators whom she enrolled, unblocked or gave another grant. Revokes their
+/// joining managers, and suspends the accounts and rules that they created or changed. Restores the blocks that they removed,
+/// except those of workers and managers. Those blocks are only reported, as are the workers that they enrolled.
 pub(crate) fn report_operator(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -313,8 +313,8 @@ pub(crate) fn report_operator(
     operator_compromised(change_set, node, &traces.nodes)
 }
 
-/// Withdraws the rights that an operator has delegated since `since`, when her grant was only `left`. Spares `exempt`.
-/// Returns the nodes that have got a right from her.
+/// Revokes the rights that an operator has delegated since `since`, when her grant should have been `left`. Spares `exempt`.
+/// Returns the nodes that have received a right from that operator.
 pub(crate) fn withdraw_delegated(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -334,8 +334,8 @@ pub(crate) fn withdraw_delegated(
     Ok(traces.nodes.into_iter().filter(|other| other != node).collect())
 }
 
-/// Closes a token, and lowers it to what it gave `before` a change without the right. Revokes the workers that have a
-/// certificate with a name from that change.
+/// Revokes a token, and narrows it to its allowance `before` an unauthorised change. Revokes the workers that have a
+/// certificate with a SAN from that change.
 fn undo_change(change_set: &mut ChangeSet<'_>, id: &TokenId, before: &Allowance) -> Result<(), Abort> {
     let (view, at) = (change_set.view, change_set.at);
     let token = match AnyToken::read(view, id)? {
@@ -364,9 +364,9 @@ fn undo_change(change_set: &mut ChangeSet<'_>, id: &TokenId, before: &Allowance)
     nodes::revoke_without_blame(change_set, &named)
 }
 
-/// Notes in `known` what a token gives at least after `event`. Returns that token, and what it gave before.
+/// Updates `known` with the minimum allowance of a token after `event`. Returns that token and its previous allowance.
 ///
-/// Nothing is known of a token that a receipt has put on record.
+/// Nothing is known about a token that was recorded from a receipt.
 fn note_event(known: &mut BTreeMap<TokenId, Allowance>, event: &Event) -> Option<(TokenId, Allowance)> {
     let (token, terms, names, ranges) = match event {
         Event::LifeCycle(LifeCycleEvent::TokenCreated { token, names, .. })

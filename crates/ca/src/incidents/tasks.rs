@@ -1,4 +1,4 @@
-//! Opens the tasks that an event leaves to operators, and closes each with the command that does it.
+//! Opens the checklist tasks that follow from an event, and closes each task when a command completes it.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ use certus_subjects::{apps, settings, suspensions};
 use crate::command::Command;
 use crate::command::life_cycle::LifeCycleCommand;
 
-/// Updates the tasks for a command that was carried out. Compromises do that themselves.
+/// Updates the tasks after a command was applied. The responses to a compromise open their own tasks.
 pub(crate) fn note_tasks(
     change_set: &mut ChangeSet<'_>,
     command: &Command,
@@ -54,13 +54,13 @@ pub(crate) fn note_tasks(
             LifeCycleCommand::SetRootSignature { .. } | LifeCycleCommand::ExpireSignatures { .. } => {
                 checklist::add_tasks(change_set, &Cause::Signature, [Task::RevokeSignatures])
             }
-            // It may have recorded withdrawals that the last backup lacks.
+            // The approval may have recorded revocations and blocks that the last backup lacks.
             LifeCycleCommand::ApproveRestore { .. } => {
                 let restore = journal::last_restore(change_set.view)?;
                 checklist::add_tasks(
                     change_set,
                     &Cause::Restore,
-                    restore.filter(|one| !one.is_drill).map(|_| Task::Backup),
+                    restore.filter(|restore| !restore.is_drill).map(|_| Task::Backup),
                 )
             }
             LifeCycleCommand::ConfirmKept { distrusted, .. }
@@ -110,7 +110,7 @@ pub(super) fn manager_compromised(
     checklist::add_tasks(change_set, &Cause::Manager(node.id.clone()), tasks)
 }
 
-/// Opens the tasks after the compromise of an operator, who has given rights to `traced`. Their revocations are in `change_set`.
+/// Opens the tasks after the compromise of an operator who has given rights to `traced`. `change_set` has their revocations.
 pub(super) fn operator_compromised(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -130,7 +130,7 @@ pub(super) fn operator_compromised(
     checklist::add_tasks(change_set, &Cause::Operator(node.id.clone()), tasks)
 }
 
-/// Takes back that the company has revoked signatures, if a suspect has ended that step.
+/// Stops assuming that the external root CA has revoked its signatures, if a suspect has marked that task as done.
 fn doubt_revocations(
     change_set: &mut ChangeSet<'_>,
     is_suspect: impl Fn(&SpiffeId) -> bool,
@@ -155,7 +155,7 @@ fn doubt_revocations(
     Ok(has_ended.then_some(task))
 }
 
-/// Opens the tasks of a compromise again, if a node has returned it after the restore at `lost_at`.
+/// Reopens the tasks of a compromise that a node has reported after the restore at `lost_at`.
 pub(crate) fn withdrawal_returned(
     change_set: &mut ChangeSet<'_>,
     withdrawal: &Withdrawal,
@@ -177,7 +177,7 @@ pub(crate) fn withdrawal_returned(
                 _ => return Ok(()),
             }
         }
-        // The entry for its manager's block is gone if the id has joined again.
+        // The journal entry that blocked the issuer's manager is gone if that id has joined again.
         Withdrawal::Issuer { .. } => Cause::Restore,
         Withdrawal::Signature { .. }
         | Withdrawal::SignaturesRemoved { .. }
@@ -203,7 +203,7 @@ pub(crate) fn withdrawal_returned(
     theft_before_restore(change_set, cause, lost_at, had_root_key)
 }
 
-/// A root that a restore has lost leaves the tasks of an undone one.
+/// Opens the same tasks for a root that a restore has lost as for an undone rotation.
 fn root_returned(change_set: &mut ChangeSet<'_>, root: &Sha256) -> Result<(), Abort> {
     match roots::root(change_set.view, root)? {
         Some(_) => Ok(()),
@@ -211,18 +211,18 @@ fn root_returned(change_set: &mut ChangeSet<'_>, root: &Sha256) -> Result<(), Ab
     }
 }
 
-/// Asks for a new root if an issuer shows a lost one only after a manager's theft was reported.
+/// Opens the task to replace the root if an issuer reveals a lost root after a manager's compromise was reported.
 fn issuer_returned(change_set: &mut ChangeSet<'_>, lost_at: UnixTime) -> Result<(), Abort> {
     let view = change_set.view;
     let has_theft =
-        suspensions::all_incidents(view)?.iter().any(|one| one.is_of_manager() && one.at >= lost_at)
+        suspensions::all_incidents(view)?.iter().any(|incident| incident.is_of_manager() && incident.at >= lost_at)
             || journal::last_restore(view)?.is_some_and(|restore| restore.salted.is_some());
     let is_needed =
         has_theft && !issuers::has_stray_root(view)? && issuers::has_stray_root(&change_set.after())?;
     checklist::add_tasks(change_set, &Cause::Restore, is_needed.then_some(Task::ReplaceRoot))
 }
 
-/// Opens the tasks for a manager that was stolen before the restore at `lost_at`.
+/// Opens the tasks for a manager that was compromised before the restore at `lost_at`.
 pub(crate) fn theft_before_restore(
     change_set: &mut ChangeSet<'_>,
     cause: Cause,
@@ -235,7 +235,7 @@ pub(crate) fn theft_before_restore(
     if had_root_key {
         skip_judgement(&mut tasks);
     }
-    // The cause that names the manager stays.
+    // An open task keeps its cause, which names the manager.
     let earlier = open_tasks(change_set.view)?;
     tasks.retain(|task| {
         cause != Cause::Restore || !earlier.iter().any(|open| open.task == *task && !open.cause.is_planned())
@@ -243,17 +243,17 @@ pub(crate) fn theft_before_restore(
     checklist::add_tasks(change_set, &cause, tasks)
 }
 
-/// Opens the task for a node whose token has ended a block of which its creator may not have known.
+/// Opens the task for a node whose join token has removed a block that the token's creator may not have known about.
 pub(crate) fn block_overtaken(change_set: &mut ChangeSet<'_>, node: &SpiffeId) -> Result<(), Abort> {
     checklist::add_tasks(change_set, &Cause::Restore, [Task::Unblocked(node.clone())])
 }
 
-/// Opens the task for the tokens that a theft before the restore has closed.
+/// Opens the task for the tokens that were revoked because of a compromise before the restore.
 pub(crate) fn tokens_closed(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     checklist::add_tasks(change_set, &Cause::Restore, [Task::Tokens])
 }
 
-/// Returns the tasks that each stolen manager leaves. `had_root`: it was there while a trusted root was.
+/// Returns the tasks after any compromise of a manager. `had_root`: the manager was a member while a trusted root existed.
 fn after_theft_of_keys(change_set: &ChangeSet<'_>, had_root: bool) -> Result<Vec<Task>, Abort> {
     let view = change_set.view;
     let mut tasks =
@@ -263,19 +263,19 @@ fn after_theft_of_keys(change_set: &ChangeSet<'_>, had_root: bool) -> Result<Vec
         tasks.push(Task::ReplaceRoot);
     } else {
         tasks.extend(had_root.then_some(Task::JudgeRoot));
-        // The thief may have their keys, and their lists cannot grow.
+        // The attacker may have the keys of previous roots, whose CRLs can no longer be updated.
         tasks.extend((!issuers::former_roots(view, change_set.at)?.is_empty()).then_some(Task::RootFiles));
     }
     tasks.extend(is_offline.then_some(Task::SignList));
-    // The managers know a refused worker only while it calls, and a thief could call in any name.
+    // The managers know a refused worker only while it calls, and an attacker could call in any name.
     let restore = journal::last_restore(view)?.filter(|restore| !restore.is_drill);
     let lifetime = change_set.cluster.longest_lifetime();
-    tasks.extend(restore.filter(|one| change_set.at <= one.at.plus(lifetime)).map(|_| Task::LostWorkers));
+    tasks.extend(restore.filter(|restore| change_set.at <= restore.at.plus(lifetime)).map(|_| Task::LostWorkers));
     tasks.extend(settings::webhook(view)?.map(|_| Task::Webhook));
     Ok(tasks)
 }
 
-/// A manager on no record had the root's key when it joined. It may have issuers that no worker has seen and no CRL can name.
+/// An unrecorded manager had the root's key when it joined. It may have issuers that no worker has seen and no CRL can list.
 fn is_unrecorded(change_set: &ChangeSet<'_>, id: &NodeId) -> Result<bool, Abort> {
     Ok(managers::all_managers(change_set.view)?.iter().all(|manager| manager.node.id != *id))
 }
@@ -284,12 +284,12 @@ fn skip_judgement(tasks: &mut [Task]) {
     tasks.iter_mut().filter(|task| **task == Task::JudgeRoot).for_each(|task| *task = Task::ReplaceRoot);
 }
 
-/// Returns the task for these revoked operators, with those of an earlier incident.
+/// Returns the task for these revoked operators, merged with the operators of an earlier incident.
 fn operators<'a>(
     change_set: &ChangeSet<'_>,
     revoked: impl Iterator<Item = &'a SpiffeId>,
 ) -> Result<Option<Task>, Abort> {
-    let mut ids: Vec<NodeId> = revoked.map(|one| one.id.clone()).collect();
+    let mut ids: Vec<NodeId> = revoked.map(|operator| operator.id.clone()).collect();
     for earlier in open_tasks(change_set.view)? {
         if let Task::Operators(earlier) = earlier.task {
             ids.extend(earlier);
@@ -299,7 +299,7 @@ fn operators<'a>(
     Ok((!ids.is_empty()).then_some(Task::Operators(ids)))
 }
 
-/// A backup counts once no other task can change what it should hold. A timer may make one at any time.
+/// Closes the backup task, unless an open task can still change what the backup must hold. A timer may back up at any time.
 fn backup_made(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     if open_tasks(change_set.view)?.iter().any(|open| open.task.precedes_backup()) {
         return Ok(());
@@ -315,12 +315,12 @@ fn root_replaced(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot, reply: &Re
     tasks.extend(ends_urls(view, is_compromised, change_set.at)?.then_some(Task::Urls));
     tasks.extend(roots::signing_root(view)?.filter(|former| former.is_offline()).map(|_| Task::TakeOffline));
     if !is_compromised {
-        // Chains have no room for the path to the company through one more former root.
+        // Chains have no room for a path to the external root CA through one more previous root.
         let at = change_set.at;
         if unneeded_signatures(&change_set.after(), at)?.len() > unneeded_signatures(view, at)?.len() {
             checklist::add_tasks(change_set, &Cause::Signature, [Task::RevokeSignatures])?;
         }
-        // Undoing this rotation must not end the tasks of an earlier one.
+        // Undoing this rotation must not close the tasks of an earlier rotation.
         let earlier = open_tasks(view)?;
         tasks.retain(|task| !earlier.iter().any(|open| open.task == *task && open.cause.is_planned()));
         return checklist::add_tasks(change_set, &Cause::Rotation(signing), tasks);
@@ -334,7 +334,7 @@ fn root_replaced(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot, reply: &Re
     checklist::add_tasks(change_set, &Cause::Root, tasks)
 }
 
-/// Programs that were given both roots must drop the former one if it has a stolen manager's issuers.
+/// Applications that trust both roots must drop the previous root if it signed a compromised manager's issuers.
 fn former_root_ended(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     let theft = theft_below_former_root(change_set.view, change_set.at)?;
     theft.map_or(Ok(()), |theft| checklist::add_tasks(change_set, &theft, [Task::RootFiles]))
@@ -342,7 +342,7 @@ fn former_root_ended(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
 
 fn rotation_undone(change_set: &mut ChangeSet<'_>, cause: &Cause) -> Result<(), Abort> {
     let view = change_set.view;
-    // The undo does not end the root that a thief may have.
+    // The undo keeps the root whose key an attacker may have.
     if let Some(judge) = open_tasks(view)?.into_iter().find(|open| open.task == Task::JudgeRoot) {
         checklist::add_tasks(change_set, &judge.cause, [Task::ReplaceRoot])?;
     }
@@ -352,7 +352,7 @@ fn rotation_undone(change_set: &mut ChangeSet<'_>, cause: &Cause) -> Result<(), 
     checklist::add_tasks(change_set, cause, AFTER_STRAY_ROOT.into_iter().chain(backup))
 }
 
-/// Other programs learn of a distrust only from the root's CRL.
+/// Applications learn of a distrusted issuer only from the root's CRL.
 fn issuers_distrusted(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     let view = change_set.view;
     let is_needed = roots::signing_root(view)?.is_some_and(|root| root.is_offline())
@@ -360,7 +360,7 @@ fn issuers_distrusted(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     checklist::add_tasks(change_set, &Cause::Restore, is_needed.then_some(Task::SignList))
 }
 
-/// If a task needed the root's key, that goes offline again afterwards.
+/// If a task needed the root's key, opens the task to take the key offline again.
 fn root_brought_online(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     let mut all = open_tasks(change_set.view)?.into_iter();
     let needed =
@@ -369,7 +369,7 @@ fn root_brought_online(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     needed.map_or(Ok(()), |needed| checklist::add_tasks(change_set, &needed.cause, [Task::TakeOffline]))
 }
 
-/// A new manager takes the place of the one with its id, or else of any other.
+/// Closes a task to replace a manager: the task with the new manager's id, or else the first.
 fn manager_joined(change_set: &mut ChangeSet<'_>, node: &SpiffeId) -> Result<(), Abort> {
     let mut missing = open_tasks(change_set.view)?;
     missing.retain(|open| matches!(open.task, Task::Rejoin { .. }));
@@ -397,18 +397,18 @@ fn pods(change_set: &ChangeSet<'_>) -> Result<Option<Task>, Abort> {
     Ok(certs.any(|cert| Holder::Service(cert).kind() == HolderKind::PodCertificate).then_some(Task::Pods))
 }
 
-/// Programs and URLs may have got an undone or lost root, and backups have its key.
+/// Applications and URLs may refer to an undone or lost root, and backups may contain its key.
 const AFTER_STRAY_ROOT: [Task; 3] = [Task::RootFiles, Task::Urls, Task::OldBackups];
 
-/// The most operators that a task names.
+/// The maximum number of operators that a task names.
 const NAMED_MAX: usize = 20;
 
-/// Returns the theft whose issuers other programs accept until an unfinished rotation ends, because no CRL can name them.
+/// Returns the compromise whose issuers applications accept until the rotation finishes, because no CRL can list them.
 pub(crate) fn theft_below_former_root(view: &dyn View, now: UnixTime) -> Result<Option<Cause>, StoreError> {
     let Some(rotation) = root_rotation(view)?.filter(|rotation| rotation.replaced.is_some()) else {
         return Ok(None);
     };
-    // The former root has listed an earlier theft, unless that is still to do.
+    // The previous root's CRL covers a compromise from before the rotation, unless that CRL is still unsigned.
     let is_unsigned = open_tasks(view)?.iter().any(|open| open.task == Task::SignList);
     for issuer in all_issuers(view, now)? {
         if issuer.implicates_its_manager()

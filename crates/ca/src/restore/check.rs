@@ -1,4 +1,4 @@
-//! Checks what nodes present after a restore: certificates and revocations that the record lacks.
+//! Checks what nodes present after a restore: certificates and issuers that are not in the database.
 
 use certus_pki::defaults::BACKDATE;
 use certus_pki::verify::CHAIN_MAX;
@@ -17,13 +17,13 @@ use certus_subjects::{apps, roots, rules};
 use crate::command::Command;
 use crate::command::life_cycle::LifeCycleCommand;
 
-/// A valid certificate of the cluster that is neither on record nor revoked.
+/// A valid certificate of the cluster that is neither recorded nor revoked.
 pub(crate) struct VerifiedUnrecorded {
     pub(crate) cert: CertId,
     pub(crate) leaf: Certificate,
-    /// The certificate's node; `None` for a certificate with names only.
+    /// The certificate's node; `None` if the certificate has no node identity.
     pub(crate) node: Option<SpiffeId>,
-    /// The certificate's issuer, if that is not on record either.
+    /// The certificate's issuer, if the issuer is not in the database either.
     pub(crate) new_issuer: Option<Certificate>,
 }
 
@@ -36,10 +36,10 @@ pub fn check_chain(
     separate_refusal(recordable(view, at, chain).map(drop))
 }
 
-/// Returns the command that follows the report of a compromised manager, if nodes have kept issuers that are
-/// on no record.
+/// Returns the command that follows the report of a compromised manager, if nodes accept issuers that are
+/// not in the database.
 ///
-/// Each may be that manager's, and nodes would accept it until it expires. A false report distrusts no known issuer.
+/// Such an issuer may be that manager's, and nodes would accept it until it expires. A false report distrusts no known issuer.
 pub fn distrust_unknown(
     view: &dyn View,
     at: UnixTime,
@@ -52,9 +52,9 @@ pub fn distrust_unknown(
     Ok((!distrusted.is_empty()).then(|| LifeCycleCommand::ConfirmKept { revocations, distrusted, by }.into()))
 }
 
-/// Verifies a chain that begins with its leaf. The issuer may be missing if it is on record.
+/// Verifies a chain that begins with its leaf. The chain may omit an issuer that is in the database.
 ///
-/// It checks signatures only, and no profile: a replica of any later version must decide the same (I2).
+/// Checks signatures only, and no profile: a replica of any later version must decide the same (I2).
 pub(crate) fn unrecorded(
     view: &dyn View,
     at: UnixTime,
@@ -116,7 +116,7 @@ pub(crate) fn unrecorded(
     Ok(VerifiedUnrecorded { cert, leaf: leaf.clone(), node, new_issuer: known.is_none().then_some(issuer) })
 }
 
-/// Returns true if one of `roots` signed `ca`, or one of `others` that leads to them.
+/// Returns true if `ca` chains to one of `roots`, directly or through `others`.
 fn leads_to(roots: &[Certificate], ca: &Certificate, others: &[Certificate]) -> bool {
     let mut reached: Vec<&Certificate> = roots.iter().collect();
     let mut next = 0;
@@ -134,9 +134,9 @@ fn leads_to(roots: &[Certificate], ca: &Certificate, others: &[Certificate]) -> 
     false
 }
 
-/// Refuses a certificate whose key a command has ended. Refuses one of unknown origin that is shorter than the
-/// cluster's: a rule or a token has limited its holder, and the record would end that. Refuses one without a receipt
-/// that may be from a token whose holders were revoked.
+/// Refuses a certificate whose key a command has revoked or replaced. Refuses one of unknown origin with less than the
+/// cluster's lifetime: a rule or a token has set that limit, and recording the certificate would lift it. Refuses one
+/// without a receipt if it may come from a token whose nodes were revoked.
 fn check_origin(view: &dyn View, node: &SpiffeId, found: &VerifiedUnrecorded) -> Result<(), Abort> {
     if journal::head(view)?.is_none() {
         return Ok(());
@@ -161,7 +161,7 @@ fn check_origin(view: &dyn View, node: &SpiffeId, found: &VerifiedUnrecorded) ->
     Ok(())
 }
 
-/// Returns a chain that may become the newest certificate of its node, with that node and its present record.
+/// Checks that a chain may become the newest certificate of its node. Returns it with that node and the node's record.
 pub(super) fn recordable(
     view: &dyn View,
     at: UnixTime,
@@ -188,7 +188,7 @@ pub(super) fn recordable(
         return Err(RuleRefusal::OfAnother { node }.into());
     }
     for block in blocks::blocks_on(view, &node, subject.as_ref().map(|subject| (subject, false)))? {
-        // A later certificate shows that the block of its id has ended after the backup.
+        // A certificate that is newer than the block of its id shows that the block was removed after the backup.
         if block.at >= issued_at || block.target != BlockTarget::Id(node.clone()) {
             return Err(Refusal::AlreadyRevoked {
                 what: node.to_string(),
@@ -208,16 +208,16 @@ pub(super) fn recordable(
     let newest = nodes::cert(view, &record.newest)?;
     let is_later =
         |der: &[u8]| Certificate::from_der(der).is_ok_and(|newest| newest.not_before > found.leaf.not_before);
-    // An operator's key may have been replaced after the backup, and renews until an admin has recorded the later one.
+    // An operator's key may have been replaced after the backup. The old key renews until an admin records the new key.
     let is_renewal = node.role == Role::Client
         && replay::has(view, Feature::Journal)?
         && rules::admission(view, &node)?.is_none()
         && record.admitted_at < issued_at
         && nodes::live_certs(view, &node, at)?
             .iter()
-            .all(|own| own.how == IssueReason::Renewed || !is_later(&own.der))
+            .all(|cert| cert.how == IssueReason::Renewed || !is_later(&cert.der))
         && nodes::revocation(view, &record.newest)?.is_none_or(|ended| ended.reason == Reason::Superseded);
-    // A subject that had lost the id may have joined again before the journal came back.
+    // A subject that had lost the id may have joined again before the journal was recovered.
     let holder = rules::admission(view, &node)?;
     let has_lost_it = holder.map_or(Ok(false), |holder| blocks::has_lost_id(view, &node, &holder.subject))?;
     if let Some(newest) = newest.filter(|newest| is_later(&newest.der) && !is_renewal && !has_lost_it) {

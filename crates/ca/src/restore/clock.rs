@@ -1,7 +1,7 @@
 //! Sets the cluster's time back after clocks were ahead (`docs/internals/decisions/0006-clock-of-a-lone-manager.md`).
 //!
-//! What happened at a later time counts as having happened now, so that recorded times keep their order with
-//! those to come. What has expired meanwhile stays expired, and what was revoked meanwhile stays out.
+//! Events with a later time count as having happened now, so that recorded times stay in order with future
+//! events. What has expired meanwhile stays expired, and what was revoked meanwhile stays revoked.
 
 use std::collections::BTreeMap;
 
@@ -35,16 +35,16 @@ pub(crate) fn set_time_back(
     let audit = change_set.next_audit_number();
     change_set.put(TIME_CORRECTIONS.at(audit), &TimeCorrection { from, to, audit });
     move_times(change_set, from)?;
-    // These write some of the same rows again.
+    // These calls overwrite some of the rows that `move_times` has written.
     close_tokens(change_set, from)?;
     revoke_missed(change_set)?;
     revoke_missed_services(change_set, from)?;
-    // A node that has received a bundle meanwhile lacks the revocations of what seemed to have expired.
+    // A bundle that a node has received meanwhile omits the revocations of certificates that seemed to have expired.
     change_set.send_bundle();
     Ok(())
 }
 
-/// Closes the tokens that had expired at `from`, and those that a wrong time lets live for too long.
+/// Revokes the tokens that had expired at `from`, and those that the wrong time would keep valid for too long.
 fn close_tokens(change_set: &mut ChangeSet<'_>, from: UnixTime) -> Result<(), Abort> {
     let to = change_set.at;
     for mut token in tokens::open_tokens(change_set.view, to)? {
@@ -60,13 +60,13 @@ fn close_tokens(change_set: &mut ChangeSet<'_>, from: UnixTime) -> Result<(), Ab
     Ok(())
 }
 
-/// Revokes the certificates that seemed to have expired when their node was revoked, replaced or forgotten. No later
-/// withdrawal would find them.
+/// Revokes the certificates that seemed to have expired when their node was revoked, replaced or deleted. No later
+/// revocation would find them.
 fn revoke_missed(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     let (view, to) = (change_set.view, change_set.at);
-    // Each with the reason, and the time from which its certificates stay.
+    // Each node with the revocation reason, and the issuance time from which its certificates stay valid.
     let mut nodes = BTreeMap::new();
-    // The record of a node that a rule has admitted is deleted.
+    // A node that a join rule has enrolled is found only in the history, because its record is deleted.
     for tenure in History::of(view)?.all_tenures(None)? {
         nodes.extend(
             (tenure.forgotten_at > Some(to)).then_some((tenure.node, (Reason::Superseded, UnixTime::NO_END))),
@@ -94,14 +94,14 @@ fn revoke_missed(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     Ok(())
 }
 
-/// Revokes the certificates that seemed to have expired when their token, account or rule for workloads ended.
+/// Revokes the certificates that seemed to have expired when their token, account or workload rule was revoked or removed.
 fn revoke_missed_services(change_set: &mut ChangeSet<'_>, from: UnixTime) -> Result<(), Abort> {
     let (view, to) = (change_set.view, change_set.at);
     for cert in apps::live_service_certs(view, to)?.into_iter().filter(|cert| cert.not_after <= from) {
         let has_ended = match &cert.holder {
             ServiceHolder::Account { account, .. } => {
-                let of_account = apps::service_account(view, account)?.and_then(|one| one.deactivated_at);
-                let of_token = tokens::service_token(view, &account.token)?.and_then(|one| one.revoked_at);
+                let of_account = apps::service_account(view, account)?.and_then(|account| account.deactivated_at);
+                let of_token = tokens::service_token(view, &account.token)?.and_then(|token| token.revoked_at);
                 of_account.max(of_token) > Some(to)
             }
             ServiceHolder::Workload { node, workload } => {
@@ -117,7 +117,7 @@ fn revoke_missed_services(change_set: &mut ChangeSet<'_>, from: UnixTime) -> Res
     Ok(())
 }
 
-/// Moves every recorded time of an event that is after the new time to it. Deadlines stay.
+/// Clamps the recorded time of every event to the new time. Deadlines stay unchanged.
 fn move_times(change_set: &mut ChangeSet<'_>, from: UnixTime) -> Result<(), StoreError> {
     let (view, to) = (change_set.view, change_set.at);
     for Declared { span, set_back } in declared_rows() {

@@ -1,4 +1,4 @@
-//! Repeats the lost withdrawals of rules, accounts and tokens, and revokes what these have given since the restore.
+//! Reapplies lost restrictions of rules, accounts and tokens, and revokes what these have issued since the restore.
 
 use certus_pki::{Grant, NodeId, SpiffeId, TokenId, UnixTime};
 use certus_subjects::apps::{self, ACCOUNTS, AccountId, RuleId, ServiceAccount, ServiceCert, ServiceHolder};
@@ -11,7 +11,7 @@ use certus_subjects::tokens::{self, AnyToken, ServiceToken, TokenName, TokenReco
 
 use super::{REASON, RuleHistory, active, rule_history, undo_changes};
 
-/// Suspends a credential for each of its incidents that is not open on record. Returns false if there is none.
+/// Suspends a credential for each of its incidents that the database lacks as open. Returns false if there is none.
 fn suspend(
     change_set: &mut ChangeSet<'_>,
     credential: Credential,
@@ -28,8 +28,8 @@ fn suspend(
     Ok(!lost.is_empty())
 }
 
-/// Removes a rule that was changed or removed, unless an admin has repeated that change: the entry has only the hash of the text.
-/// Returns false if the restore had lost nothing of the rule.
+/// Removes a join rule whose change or removal was lost, unless an admin has repeated the change: the journal entry has only
+/// the hash of the rule's text. Returns false if the restore lost no change of the rule.
 pub(super) fn recover_admission_rule(
     change_set: &mut ChangeSet<'_>,
     entry: &JournalEntry,
@@ -70,7 +70,7 @@ pub(super) fn recover_admission_rule(
     Ok(true)
 }
 
-/// Revokes the chosen nodes that have got a certificate by the rule `name` since `lost_at`.
+/// Revokes the chosen nodes that have received a certificate through the rule `name` since `lost_at`.
 fn end_admitted_since(
     change_set: &mut ChangeSet<'_>,
     name: &NodeId,
@@ -88,7 +88,7 @@ fn end_admitted_since(
     nodes::revoke_without_blame(change_set, &since)
 }
 
-/// Returns true if an operator has allowed it again since the restore, without knowing of this withdrawal.
+/// Returns true if an operator has allowed the workload again since the restore, unaware of this journal entry.
 pub(super) fn recover_workload_rule(
     change_set: &mut ChangeSet<'_>,
     entry: &JournalEntry,
@@ -123,7 +123,7 @@ pub(super) fn recover_workload_rule(
     Ok(false)
 }
 
-/// An account that has replaced its key is ended: only the former key is on record.
+/// Deactivates an account that has replaced its key, because the database has only the previous key.
 pub(super) fn recover_account(
     change_set: &mut ChangeSet<'_>,
     id: &AccountId,
@@ -184,17 +184,17 @@ pub(super) fn recover_token(
     }
     revoke_since(change_set, lost_at, |cert| {
         matches!(&cert.holder, ServiceHolder::Account { account, .. } if account.token == *id)
-            && (is_revoked || !cert.names.iter().all(|name| permitted.iter().any(|own| own.permits(name))))
+            && (is_revoked || !cert.names.iter().all(|name| permitted.iter().any(|allowed| allowed.permits(name))))
     })
 }
 
-/// Revokes the matching certificates of services that were issued after `since`.
+/// Revokes the matching application certificates that were issued at `since` or later.
 fn revoke_since(
     change_set: &mut ChangeSet<'_>,
     since: UnixTime,
     matches: impl Fn(&ServiceCert) -> bool,
 ) -> Result<(), Abort> {
-    // Nothing of this kind was issued before the approval.
+    // No such certificate is issued before the restore is approved.
     if journal::last_restore(change_set.view)?
         .is_some_and(|restore| restore.is_pending && restore.at == since)
     {

@@ -67,7 +67,7 @@ fn enter_generation(
         let at = change_set.at;
         let hold = before.as_ref().map(|before| inherited_hold(change_set, before)).transpose()?.flatten();
         let restore = match before.filter(|_| backup_made_at.is_none()) {
-            // A recovery does not answer what the restore before it has asked.
+            // A recovery does not approve a pending restore.
             Some(before) if before.is_pending => Restore { from, generation, at, former, ..before },
             before => Restore {
                 from,
@@ -99,12 +99,12 @@ fn enter_generation(
     Ok(Reply::Restored { epoch: to, tokens })
 }
 
-/// Returns the hold of an earlier restore, with the gap that it leaves: reports to a new generation cannot close that.
+/// Returns the hold of an earlier restore, with the gap in its data. Reports to a new generation cannot close that gap.
 fn inherited_hold(change_set: &ChangeSet<'_>, before: &Restore) -> Result<Option<Hold>, StoreError> {
     let Some(hold) = &before.hold else { return Ok(None) };
     let best = before.witnesses.first().filter(|best| best.is_complete);
     let is_recent = change_set.at <= hold.since.plus(change_set.cluster.longest_lifetime());
-    // Even with all workers back, the time after their last contact is left to an admin.
+    // Even if all workers have reported, an admin must repeat the changes made after their last contact.
     let is_unrepeated = before.is_pending
         || checklist::open_tasks(change_set.view)?.iter().any(|open| open.task == Task::RepeatLost);
     let has_gap =
@@ -125,8 +125,8 @@ pub(crate) fn refusal_event(view: &dyn View, backup_made_at: Option<UnixTime>) -
 
 /// Returns a revision that was never used: the time in seconds if that is greater than the last revision.
 ///
-/// Lost changes had revisions of their own, and so has another restore of the same backup. As no cluster
-/// changes once a second over its whole lifetime, none of these revisions is reused (I5).
+/// Lost changes have used revisions, and so has any other restore of the same backup. No cluster changes once
+/// a second over its whole lifetime, so none of those revisions is reused (I5).
 pub(super) fn unused_revision(change_set: &ChangeSet<'_>) -> u64 {
     let seconds = u64::try_from(change_set.at.secs()).unwrap_or(0);
     change_set.cluster.epoch.revision.max(seconds) + 1
@@ -137,12 +137,12 @@ fn set_epoch(change_set: &mut ChangeSet<'_>, generation: u64) -> Result<Epoch, A
     // Changes are never sent across generations.
     change_set.delete_all(CHANGES.span())?;
     change_set.cluster.epoch = epoch;
-    // Written even if nothing else is.
+    // The counters are written even if no other row is.
     change_set.put(COUNTERS, &Counters { epoch, last_at: change_set.at });
     Ok(change_set.next_epoch())
 }
 
-/// Removes all other managers. One that was only offline must not act for what is now another cluster: it has
+/// Removes all other managers. A manager that was only offline must not act for what is now another cluster: it has
 /// to join again.
 fn remove_other_managers(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(), Abort> {
     for manager in managers::all_managers(change_set.view)? {

@@ -1,6 +1,6 @@
-//! Undoes the changes that operators have made after a restore, with rights that a lost command had withdrawn.
+//! Undoes the changes that operators have made after a restore, with rights that a lost command had revoked.
 //!
-//! The audit log decides, not the present record: the operator may have removed, lowered or replaced herself since.
+//! The audit log decides, not the current record: the operator may have removed, demoted or replaced herself since.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -15,20 +15,20 @@ use certus_subjects::{journal, managers, nodes};
 
 use crate::incidents;
 
-/// The history of an admission rule since a restore.
+/// The history of a join rule since a restore.
 #[derive(Default)]
 pub(super) struct RuleHistory {
-    /// The time at which the rule got its last text of the lost time, if the restore brought that back or an admin has set it since.
-    /// Any other text, however edited, may keep what was withdrawn.
+    /// The time at which the rule got the last text that it had before the restore, either from the backup or from an admin.
+    /// Any other text, however edited, may still allow what a lost change had forbidden.
     pub(crate) caught_up_at: Option<UnixTime>,
-    /// The nodes that it has admitted before that, except workers that have joined anew since.
+    /// The nodes that the rule has enrolled before `caught_up_at`, except workers that have joined again since.
     pub(crate) admitted_before: BTreeSet<SpiffeId>,
-    /// The nodes that it has admitted after that.
+    /// The nodes that the rule has enrolled after `caught_up_at`.
     pub(crate) admitted_after: BTreeSet<SpiffeId>,
 }
 
-/// Withdraws the rights that these nodes have delegated since `period` began, if they have acted in it with more than the grant that was
-/// `left` to them. Returns those that have.
+/// Finds the operators in `nodes` who have acted in `period` with a grant above `left`. Revokes the rights that they have
+/// delegated since `period` began, and returns those operators.
 pub(super) fn undo_changes<'a>(
     change_set: &mut ChangeSet<'_>,
     nodes: impl IntoIterator<Item = &'a SpiffeId>,
@@ -52,7 +52,7 @@ pub(super) fn undo_changes<'a>(
     }
     if !operators.is_empty() {
         restore.hold.iter_mut().for_each(|hold| hold.confirmed.retain(|admin| !delegates.contains(admin)));
-        // Only a removal ends a manager.
+        // Only a removal revokes a manager.
         let members = managers::all_managers(change_set.view)?
             .into_iter()
             .filter(|manager| manager.removed_at.is_none());
@@ -65,7 +65,7 @@ pub(super) fn undo_changes<'a>(
     Ok(operators)
 }
 
-/// Returns true if `operator` has made a change in `period` with a grant above `left`. A later holder of her id does not count.
+/// Returns true if `operator` has made a change in `period` with a grant above `left`. A later owner of the id is ignored.
 fn has_exceeded(
     change_set: &ChangeSet<'_>,
     operator: &SpiffeId,
@@ -76,7 +76,7 @@ fn has_exceeded(
     if History::of(view)?.tenures(operator)?.iter().all(|tenure| tenure.acted_at < Some(*period.start())) {
         return Ok(false);
     }
-    // Her last grant in the audit log, and those with which she has acted; `None` for the grant before any change.
+    // The operator's last grant in the audit log, and the grants that she has used; `None` is the grant before any change.
     let (mut grant, mut acted_with, mut is_replaced) = (None, BTreeSet::new(), false);
     audit::each_change(view, |record| {
         if !period.contains(&record.at) || is_replaced {
@@ -97,7 +97,7 @@ fn has_exceeded(
             Event::Joined { node, .. } if node == *operator => {
                 is_replaced = left == Grant::None || !acted_with.is_empty()
             }
-            // The period ends with the record of her later key. The rest of that second is this key's.
+            // The period ends when the operator's later key is recorded. The rest of that second belongs to the later key.
             Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. })
                 if record.at == *period.end() && record.at < now =>
             {
@@ -111,7 +111,7 @@ fn has_exceeded(
     Ok(acted_with.into_iter().any(|grant| grant.unwrap_or(first) > limit))
 }
 
-/// Returns the ids that `block` keeps out, and those of operators that it has kept out since they were revoked.
+/// Returns the ids that `block` covers, including those of operators who were already revoked.
 pub(super) fn ids_of(view: &dyn View, block: &Block) -> Result<BTreeSet<SpiffeId>, StoreError> {
     let mut ids: BTreeSet<SpiffeId> =
         blocks::covered_nodes(view, block)?.into_iter().map(|node| node.identity).collect();
@@ -129,7 +129,7 @@ pub(super) fn ids_of(view: &dyn View, block: &Block) -> Result<BTreeSet<SpiffeId
     Ok(ids)
 }
 
-/// Reads the history of the rule `name` since the restore at `since`. `last` is the hash of its last text of the lost time.
+/// Reads the history of the rule `name` since the restore at `since`. `last` is the hash of its last text before the restore.
 pub(super) fn rule_history(
     view: &dyn View,
     name: &NodeId,
@@ -137,7 +137,7 @@ pub(super) fn rule_history(
     since: UnixTime,
 ) -> Result<RuleHistory, StoreError> {
     let (past, mut history) = (History::of(view)?, RuleHistory::default());
-    // The texts from the restore until the rule has caught up. A deployment script may set one again.
+    // The texts that the rule had between the restore and catching up. A deployment script may set such a text again.
     let mut outdated = BTreeSet::new();
     let mut caught_up = BTreeSet::new();
     for PastChange { number, at, event } in past.changes(Topic::Rule(name))? {

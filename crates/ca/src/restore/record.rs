@@ -24,7 +24,7 @@ use super::{VerifiedUnrecorded, put_revoked, recordable, unrecorded};
 use crate::command::UnrecordedCert;
 use crate::incidents;
 
-/// Makes a certificate the newest one of its node. An issuer that is not on record has no manager, so it retires.
+/// Records a certificate as the newest of its node. An unrecorded issuer has no manager, so it is added as retiring.
 pub(crate) fn record_chain(
     change_set: &mut ChangeSet<'_>,
     chain: &[Vec<u8>],
@@ -60,12 +60,12 @@ pub(crate) fn record_chain(
     if let Some(ended) = blocks::block(change_set.view, &BlockTarget::Id(identity.clone()))? {
         blocks::end_block(change_set, ended, by);
     }
-    // Connections with its earlier certificates follow this certificate, unless the node was revoked in
+    // Connections that use the node's earlier certificates stay valid with this certificate, unless the node was revoked in
     // between.
     let mut admitted_at =
         former.as_ref().filter(|former| former.state == NodeState::Active).map(|former| former.admitted_at);
     let mut admitted_by = former.and_then(|former| former.admitted_by);
-    // A node that a rule has admitted still needs a token to renew.
+    // A node that a join rule has enrolled still needs a JWT to renew.
     let mut admission = rules::admission(change_set.view, &identity)?;
     if let Some(receipt) = journal::recorded_receipt(change_set.view, &identity, &cert)? {
         change_set.delete(RECEIPTS.at((Slash(&identity), cert)));
@@ -111,7 +111,7 @@ pub(crate) fn record_chain(
     Ok(())
 }
 
-/// Records the token of a receipt, closed. Its holders get no more than the record, the receipt and the journal give.
+/// Records a receipt's join token as revoked. Its nodes get only what the database, the receipt and the journal all allow.
 fn record_token(change_set: &mut ChangeSet<'_>, token: TokenRecord, terms: Terms) -> Result<TokenId, Abort> {
     let (view, id) = (change_set.view, token.token);
     let of_receipt = Allowance { terms, names: token.sans.clone(), ranges: Vec::new() };
@@ -130,7 +130,7 @@ fn record_token(change_set: &mut ChangeSet<'_>, token: TokenRecord, terms: Terms
             (AnyToken::Node(closed), of_receipt)
         }
     };
-    // A lifetime above the cluster's may be longer than its issuers are planned for.
+    // A lifetime above the cluster's may exceed what the issuers' validity was planned for.
     let longest = Some(change_set.cluster.longest_lifetime());
     if own.terms.leaf_lifetime > longest {
         limits
@@ -140,8 +140,8 @@ fn record_token(change_set: &mut ChangeSet<'_>, token: TokenRecord, terms: Terms
     Ok(id)
 }
 
-/// Records what a node has returned beside withdrawals. Certificates from before a block, a revocation or a replacement
-/// of their worker are revoked at once.
+/// Records the receipts that a node has reported with its journal. Certificates from before a block, a revocation or a
+/// replacement of their worker are revoked at once.
 pub(crate) fn record_witness(
     change_set: &mut ChangeSet<'_>,
     witness: Option<&Witness>,
@@ -150,7 +150,7 @@ pub(crate) fn record_witness(
 ) -> Result<(), Abort> {
     change_set.require_manager(by)?;
     let (view, at) = (change_set.view, change_set.at);
-    // A worker's newest own receipt says by which right it has all of them.
+    // The receipt of a worker's newest own certificate names the token or rule on which all its certificates depend.
     let mut withdrawn = std::collections::BTreeMap::new();
     if replay::has(view, Feature::HandOver)? {
         let mut own: Vec<&Receipt> = receipts.iter().filter(|receipt| receipt.origin.is_own()).collect();
@@ -200,7 +200,7 @@ pub(crate) fn approve(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(
         change_set.wake_watchers();
         restore.is_pending = false;
         restore.approved_revision = change_set.next_revision();
-        // Its operator could approve, so a manager stays until its removal.
+        // The operator who enrolled a manager could approve the restore, so the manager stays listed until its removal.
         restore.misused_by.retain(|node| node.role == Role::Manager);
         put_restore(change_set, &restore);
     }
@@ -251,7 +251,7 @@ pub(crate) fn mark_unconfirmed(
     Ok(())
 }
 
-/// Revokes a certificate of any kind that is not on record.
+/// Revokes a certificate of any kind that is not in the database.
 pub(crate) fn revoke_chain(
     change_set: &mut ChangeSet<'_>,
     chain: &[Vec<u8>],
@@ -276,8 +276,8 @@ pub(crate) fn revoke_chain(
     apps::revoke_stolen_keys(change_set, &[key_hash], reason, &[])
 }
 
-/// Adds a salt, because a manager was stolen before the restore. Its thief can open the backups, and derive every secret of
-/// the salts so far: the key of the OCSP responder, and that of each ACME token. So an account since the restore may be his.
+/// Adds a salt, because a manager was compromised before the restore. The attacker can decrypt the backups and derive from the
+/// old salts the OCSP responder's key and every EAB key. So any account created since the restore may be the attacker's.
 pub(super) fn replace_secrets(change_set: &mut ChangeSet<'_>, salt: Sha256) -> Result<(), Abort> {
     if let Some(restore) = journal::last_restore(change_set.view)? {
         if tokens::close_matching(change_set, |token| matches!(token, AnyToken::Service(_)))? > 0 {

@@ -1,6 +1,6 @@
-//! Repeats the withdrawals that a restore has lost. It lowers rights, and never raises one.
+//! Reapplies the journal entries that a restore has lost, such as revocations and blocks. It only ever lowers rights.
 //!
-//! A node may return an entry long after the restore. So each also revokes what its subject has got meanwhile.
+//! A node may report an entry long after the restore. So each entry also revokes what its subject has obtained meanwhile.
 
 use certus_pki::{Grant, Lifetime, NodeSubject, Reason, Role, Sha256, SpiffeId, UnixTime};
 use certus_subjects::blocks::{self, AddressClaims, Block, BlockTarget, NameSource, Unproven, add_sources};
@@ -43,7 +43,7 @@ pub(crate) fn recover_withdrawal(
         Withdrawal::Id { node, subject, is_lost: true } => {
             blocks::take_id(change_set, node, subject);
             // The subject may have joined again since the restore.
-            let holds_it = rules::admission(view, node)?.is_some_and(|own| own.subject == *subject);
+            let holds_it = rules::admission(view, node)?.is_some_and(|admission| admission.subject == *subject);
             let until = if holds_it { change_set.at.plus(Lifetime::from_secs(1)) } else { entry.at };
             end_keys(change_set, node, until, lost_at)?;
         }
@@ -85,19 +85,19 @@ pub(crate) fn recover_withdrawal(
             }
         }
         Withdrawal::AdoptedCa { root } => {
-            if roots::adopted_ca(view)?.is_some_and(|own| Some(Sha256::of(&own.root_der)) != *root) {
+            if roots::adopted_ca(view)?.is_some_and(|adopted| Some(Sha256::of(&adopted.root_der)) != *root) {
                 roots::end_adopted_trust(change_set)?;
             }
         }
         Withdrawal::Issuer { issuer, .. } => {
-            // The entry for its manager's block is gone if the id has joined again.
+            // The journal entry that blocked the issuer's manager is gone if that id has joined again.
             replace_secrets(change_set, salt)?;
             incidents::distrust_issuers(change_set, &[*issuer])?;
         }
         Withdrawal::Signed { issuer, owner, certs } => {
             issuers::recover_issuer_certs(change_set, issuer, owner, certs)?;
             is_routine = true;
-            if suspensions::all_incidents(view)?.iter().any(|one| one.is_of_manager() && one.at >= lost_at) {
+            if suspensions::all_incidents(view)?.iter().any(|incident| incident.is_of_manager() && incident.at >= lost_at) {
                 has_distrusted = incidents::distrust_lost(change_set)?;
             }
         }
@@ -119,9 +119,9 @@ pub(crate) fn recover_withdrawal(
             needs_admin = roots::root(view, signing)?.is_none_or(|root| !root.active)
         }
     }
-    // An id may have passed to another key since, whose holder must not take itself for removed.
+    // An id may have passed to another key since. The new owner must not be told that it was removed.
     change_set.drop_directives();
-    // An outdated worker may have returned an entry that this one cancels. Only an admin can give that right back.
+    // An outdated worker may have reported an entry that this entry cancels. Only an admin can give that right back.
     let approved = journal::last_restore(view)?.map_or(0, |restore| restore.approved_revision);
     let cancelled = journal::row(view, &entry.withdrawal.subject(), entry.epoch.generation)?;
     let gives_back = matches!(
@@ -132,19 +132,19 @@ pub(crate) fn recover_withdrawal(
         cancelled.is_some_and(|row| row.returned_by.is_some() && (gives_back || row.position > approved));
     let returned_by = (needs_admin || !is_routine && !change_set.rows().is_empty()).then(|| reporter.clone());
     incidents::withdrawal_returned(change_set, &entry.withdrawal, lost_at)?;
-    // Another restore would lose the audit log from which an incident's withdrawals follow.
+    // Journals what an incident has revoked: another restore would lose the audit log from which that is derived.
     let mut anew = if change_set.incident.is_some() || has_distrusted {
         journal::withdrawals(change_set, &mut head)?
     } else {
         Vec::new()
     };
-    // A later entry of the lost generation can cancel only the returned one.
-    anew.retain(|own| {
-        own.withdrawal.subject() != entry.withdrawal.subject()
-            || matches!(own.withdrawal, Withdrawal::Revocations { .. })
+    // A later entry of the lost generation can cancel only the reported entry.
+    anew.retain(|other| {
+        other.withdrawal.subject() != entry.withdrawal.subject()
+            || matches!(other.withdrawal, Withdrawal::Revocations { .. })
     });
     let entries =
-        anew.into_iter().map(|own| (own, returned_by.clone())).chain([(entry.clone(), returned_by.clone())]);
+        anew.into_iter().map(|other| (other, returned_by.clone())).chain([(entry.clone(), returned_by.clone())]);
     Ok(journal::append(change_set, head, entries.collect())?)
 }
 
@@ -156,7 +156,7 @@ pub(super) fn active(change_set: &ChangeSet<'_>, node: &SpiffeId) -> Result<Opti
 fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -> Result<(), Abort> {
     let view = change_set.view;
     let mut block = block.clone();
-    // Her first login may have come between the restore and this entry.
+    // The person's first login may have come between the restore and this entry.
     if let BlockTarget::Address(address) = &block.target
         && replay::has(view, certus_pki::Feature::StrictBlocks)?
     {
@@ -199,7 +199,7 @@ fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -
             .filter(|node| node.admitted_at > block.at)
             .and_then(|node| node.admitted_by);
         let token = token.map(|token| tokens::token(view, &token)).transpose()?.flatten();
-        // Only a removal ends a manager, and a token that replaces the id would have ended the block.
+        // Only a removal revokes a manager, and a join token that replaces the id would have removed the block.
         if managers::manager(view, id)?.is_some() {
             return Ok(());
         }
@@ -210,7 +210,7 @@ fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -
     blocks::enforce(change_set, &block).map(drop)
 }
 
-/// Returns true if the source ends logins, or if a rule's client does not get its user names.
+/// Returns true if the source invalidates logins, or if a join rule's OIDC client does not receive the source's user names.
 fn name_source(
     change_set: &mut ChangeSet<'_>,
     source: &NameSource,
@@ -224,10 +224,10 @@ fn name_source(
     let mut sources = blocks::name_sources(change_set.view)?;
     sources.all.push(source.clone());
     let rules = blocks::login_rules(change_set.view)?;
-    Ok(!suspects.is_empty() || rules.iter().flat_map(|rule| sources.missed_by(rule)).any(|one| one == source))
+    Ok(!suspects.is_empty() || rules.iter().flat_map(|rule| sources.missed_by(rule)).any(|missed| missed == source))
 }
 
-/// Revokes the certificates of a node that was admitted before `at`, also an expired one that could renew.
+/// Revokes the certificates of a node that was enrolled before `at`, including an expired certificate that could renew.
 fn end_keys(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -236,7 +236,7 @@ fn end_keys(
 ) -> Result<(), Abort> {
     let view = change_set.view;
     let mut certs = nodes::live_certs(view, node, change_set.at)?;
-    // An admin has recorded the key that replaced these. It stays, and from then on they have only read.
+    // An admin may have recorded the replacement key. That key stays valid, and the old keys were read-only from then on.
     let is_replacement = |cert: &CertRecord| {
         node.role == Role::Client
             && cert.how == IssueReason::Joined
@@ -272,7 +272,7 @@ fn end_keys(
     tokens::close_above(change_set, node, Grant::None)
 }
 
-/// Revokes the holders of a token again, with those that this backup has and those that an approval has recorded since.
+/// Revokes the nodes of a join token again: those in this backup, and those that an approval has recorded since.
 fn holders(
     change_set: &mut ChangeSet<'_>,
     token: &TokenRecord,
@@ -291,7 +291,7 @@ fn holders(
     tokens::revoke_lost_holders(change_set, &id, revoked)?;
     let mut nodes = Vec::new();
     for node in tokens::nodes_of(change_set, known.as_ref().unwrap_or(token), revoked.at)? {
-        // A replaced one is out already, and the receipt of its successor may not be back yet.
+        // A replaced certificate is already revoked, and the receipt of its successor may not have been reported yet.
         if node.identity != revoked.by && nodes::revocation(view, &node.newest)?.is_none() {
             nodes.push(node);
         }

@@ -14,7 +14,7 @@ use certus_subjects::{apps, issuers, tokens};
 use super::{replace_secrets, undo_changes};
 use crate::incidents::{self, Reported};
 
-/// Adds a worker's report to the journal, so that it outlasts the worker, this manager and another restore.
+/// Adds a worker's report to the journal, so that the report outlasts the worker, this manager and another restore.
 pub(crate) fn record_report(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -24,7 +24,7 @@ pub(crate) fn record_report(
 ) -> Result<(), Abort> {
     change_set.require_manager(by)?;
     let (view, at) = (change_set.view, change_set.at);
-    let revocations = revocations.iter().map(|one| Revocation { at: one.at.min(at), ..*one }).collect();
+    let revocations = revocations.iter().map(|revocation| Revocation { at: revocation.at.min(at), ..*revocation }).collect();
     let kept = KeptTrust::default().with_revocations(revocations).with_distrusted(distrusted.to_vec());
     let new = journal::new_report(view, node, journal::unconfirmed(view, at, &kept)?, at)?;
     let Some(((slot, report), head)) = new.zip(journal::head(view)?) else {
@@ -35,7 +35,7 @@ pub(crate) fn record_report(
     Ok(journal::append(change_set, head, vec![(entry, None)])?)
 }
 
-/// Records what an admin has confirmed of the nodes' reports. Skips what is on record.
+/// Records the parts of the nodes' reports that an admin has confirmed. Skips what is already in the database.
 pub(crate) fn confirm_kept(
     change_set: &mut ChangeSet<'_>,
     revocations: &[Revocation],
@@ -44,7 +44,7 @@ pub(crate) fn confirm_kept(
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
-    // A manager that is on no record cannot be removed as compromised.
+    // A manager that is not in the database cannot be removed as compromised.
     if incidents::distrust_issuers(change_set, distrusted)?
         && let Some(restore) = journal::last_restore(change_set.view)?
     {
@@ -70,7 +70,7 @@ pub(crate) fn confirm_kept(
     Ok(())
 }
 
-/// Records the lost ones of `revocations`. `by` is the admin who has confirmed them; `None` if they are from the journal.
+/// Records those `revocations` that were lost. `by` is the admin who has confirmed them; `None` if they are from the journal.
 pub(super) fn revoke_kept(
     change_set: &mut ChangeSet<'_>,
     revocations: &[Revocation],
@@ -79,7 +79,7 @@ pub(super) fn revoke_kept(
     let kept = KeptTrust::default().with_revocations(revocations.to_vec());
     let mut lost = journal::unconfirmed(change_set.view, change_set.at, &kept)?.revocations;
     // A node's expired certificate may still renew, or may have done so since the restore (I10).
-    for expired in revocations.iter().filter(|one| by.is_none() && one.not_after < change_set.at) {
+    for expired in revocations.iter().filter(|revocation| by.is_none() && revocation.not_after < change_set.at) {
         if nodes::cert(change_set.view, &expired.cert)?.is_some()
             && journal::is_unconfirmed_revocation(change_set.view, &expired.cert)?
         {
@@ -128,8 +128,8 @@ pub(super) fn revoke_kept(
     }
 }
 
-/// Withdraws an operator whose newest certificate is revoked. Returns her record if what she has done with the restored
-/// managers is still to be undone.
+/// Revokes the tokens of an operator whose newest certificate is revoked. Returns the operator's record if her changes since
+/// the restore must still be undone.
 fn withdraw_operator(
     change_set: &mut ChangeSet<'_>,
     revoked: &CertRecord,
@@ -149,29 +149,29 @@ fn withdraw_operator(
     Ok(Some(record))
 }
 
-/// Returns a revoked certificate, and those that its holder has got for it from the restored managers.
+/// Returns a revoked certificate, and the renewals that its owner has obtained with it from the restored managers.
 fn with_renewals(
     change_set: &ChangeSet<'_>,
     record: CertRecord,
     revocation: &Revocation,
 ) -> Result<Vec<CertRecord>, Abort> {
-    // Expired certificates show the line of renewals too, and the last two of them can renew.
+    // Expired certificates are part of the sequence of renewals too, and the last two certificates can renew.
     let since =
         if replay::has(change_set.view, Feature::Journal)? { record.issued_at } else { change_set.at };
     let mut later = nodes::live_certs(change_set.view, &record.node, since)?;
     later.retain(|later| later.cert != record.cert && later.issued_at >= record.issued_at);
-    // Within one second, the record has no order.
+    // The database does not order the certificates of one second.
     if replay::has(change_set.view, Feature::Journal)?
         && later.iter().any(|later| later.how == IssueReason::Joined && later.issued_at > record.issued_at)
         && let Some(node) = nodes::node(change_set.view, &record.node)?
     {
         later.retain(|later| later.cert != node.newest || later.how == IssueReason::Joined);
     }
-    // Any other certificate began another line of keys, or had replaced this one before its revocation.
+    // Any other certificate began a new sequence of keys, or had replaced `record` before the revocation.
     let is_renewal =
         |later: &CertRecord| later.how == IssueReason::Renewed && later.issued_at >= revocation.at;
-    // The certificate before the newest can renew too, unless the record shows that the newest has done so.
-    // An expired one cannot while its successor is valid.
+    // The certificate before the newest can renew too, unless the database shows that the newest has renewed.
+    // An expired certificate cannot renew while its successor is valid.
     if let [successor, next, ..] = &later[..]
         && successor.how == IssueReason::Renewed
         && !is_renewal(successor)

@@ -1,9 +1,9 @@
-//! Lets a single manager continue after its start.
+//! Lets a single manager continue safely after a restart.
 //!
-//! Its data may be an older copy: a restored snapshot of the machine or a file backup. Nodes then know
-//! revisions that it has lost. If it reused them for other changes, nodes would skip those as known, and a
-//! revocation would be reported as enforced although no node enforces it. So it continues at a revision that
-//! was never used, and records the gap: a node that reports a revision in it reveals that older data were
+//! The manager's data may be an older copy: a restored snapshot of the machine or a file backup. Nodes then know
+//! revisions that the manager has lost. If it reused them for other changes, nodes would skip those changes, and a
+//! revocation would be reported as enforced although no node enforces it. So the manager continues at a revision that
+//! was never used, and records the gap. A node that reports a revision in the gap reveals that older data were
 //! restored.
 
 use certus_pki::{Delta, SpiffeId};
@@ -17,7 +17,7 @@ pub(crate) fn resume(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<Re
     change_set.require_manager(by)?;
     let from = change_set.cluster.epoch;
     let to = certus_pki::Epoch { revision: unused_revision(change_set), ..from };
-    // Only later changes are sent as deltas. A node that lacks an earlier one receives the whole bundle.
+    // Only later changes are sent as deltas. A node that lacks an earlier change receives the whole bundle.
     change_set.delete_all(CHANGES.span())?;
     change_set.put(CHANGES.at(to.revision), &Delta { epoch: to, changes: Vec::new() });
     delete_oldest_gaps(change_set)?;

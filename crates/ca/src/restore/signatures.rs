@@ -1,11 +1,11 @@
-//! Repeats the changes of an external root CA's signatures that a restore has lost.
+//! Reapplies the changes of an external root CA's signatures that a restore has lost.
 
 use certus_pki::{Epoch, Sha256};
 use certus_subjects::decision::{Abort, ChangeSet};
 use certus_subjects::journal::{self, Withdrawal};
 use certus_subjects::roots::{self, REVOKED_SIGNATURES, ROOT_SIGNATURES, RootSignature, revoke_for_nodes};
 
-/// Repeats a change from `epoch` that a restore has lost. After a later change, it only keeps the signature on record.
+/// Reapplies a change from `epoch` that a restore has lost. If a later change exists, only records the signature.
 pub(super) fn recover_signature(
     change_set: &mut ChangeSet<'_>,
     signature: &RootSignature,
@@ -33,7 +33,7 @@ pub(super) fn recover_signature(
     roots::publish_chains(change_set)
 }
 
-/// Repeats the removal in `epoch` of all signatures, except for those that were installed since.
+/// Reapplies the removal of all signatures in `epoch`. Signatures that were installed since stay.
 pub(super) fn recover_removal(change_set: &mut ChangeSet<'_>, epoch: Epoch) -> Result<(), Abort> {
     let mut all = roots::signatures_on_record(change_set.view)?;
     let mut earlier = Vec::new();
@@ -49,7 +49,7 @@ pub(super) fn recover_removal(change_set: &mut ChangeSet<'_>, epoch: Epoch) -> R
     roots::publish_chains(change_set)
 }
 
-/// Repeats that an admin has confirmed a revocation, or that her word no longer counts, unless a later entry differs.
+/// Marks a signature as revoked or as not revoked, as a lost journal entry says, unless a later entry exists.
 pub(super) fn recover_revocation(
     change_set: &mut ChangeSet<'_>,
     id: &Sha256,

@@ -1,6 +1,6 @@
-//! The steps that operators have left after an incident or a root rotation, in the order in which to take them.
+//! The checklist: the steps that remain for operators after an incident or a root rotation, in the order of execution.
 //!
-//! A step follows from an open task, or from the state itself. The status, the dashboard and each event print this list.
+//! A step follows from an open task, or from the state itself. The status, the dashboard and each event print the checklist.
 
 mod company;
 mod tasks;
@@ -15,31 +15,31 @@ use certus_subjects::{issuers, journal, managers, suspensions};
 use super::outstanding::Outstanding;
 use crate::incidents;
 
-/// One step.
+/// One step of the checklist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     /// The step's name, which never changes.
     pub name: String,
     /// What to do, and why.
     pub text: String,
-    /// The commands that do it, in order. Words in capitals are placeholders.
+    /// The commands that perform the step, in order. Words in capitals are placeholders.
     pub commands: Vec<String>,
-    /// True if only a person can tell that it is done. Its last command ticks it off.
+    /// True if only a person can tell that the step is done. Its last command marks it as done.
     pub needs_tick: bool,
-    /// The event that has left it, if that is on record.
+    /// The event that caused the step, if that event is recorded.
     pub cause: Option<Cause>,
-    /// True if it belongs to planned work.
+    /// True if the step belongs to planned work.
     pub is_planned: bool,
 }
 
-/// What the tables do not tell.
+/// The facts that the checklist needs and the database lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Circumstances {
-    /// True if the root's key is in a PKCS#11 token.
+    /// True if the root's key is in an HSM.
     pub is_root_in_token: bool,
     /// True if nodes report what a restore or a recovery has lost.
     pub has_reports: bool,
-    /// The new address of a restored manager, which records it only when it starts.
+    /// The new address of a restored manager. The manager records that address only when it starts.
     pub moved_to: Option<std::net::SocketAddr>,
 }
 
@@ -47,23 +47,23 @@ struct List<'a> {
     view: &'a dyn View,
     circumstances: Circumstances,
     tasks: Vec<OpenTask>,
-    /// The ids of the present managers, and the address of one.
+    /// The ids of the current managers. `address` is that of one of them.
     managers: Vec<String>,
     address: String,
     company: Option<CompanyState>,
-    /// True while a rotation waits for the company.
+    /// True while a rotation waits for the external root CA.
     is_awaited: bool,
-    /// The signatures that the company should revoke, each with true if its root was stolen.
+    /// The signatures that the external root CA should revoke, each with true if the signed root was compromised.
     unneeded: Vec<(RootSignature, bool)>,
     has_stray_root: bool,
     is_restored: bool,
-    /// The keys of the present and the former roots, without undone and lost ones.
+    /// The key hashes of the current and the previous roots, without undone and lost roots.
     lineage: Vec<Sha256>,
     steps: Vec<Step>,
 }
 
 impl List<'_> {
-    /// Adds a step that follows from the state, unless the list has one of that name.
+    /// Adds a step that follows from the state, unless the checklist has a step of that name.
     fn add(&mut self, name: &str, text: impl Into<String>, commands: &[&str]) -> Option<&mut Step> {
         if self.steps.iter().any(|step| step.name == name) {
             return None;
@@ -204,7 +204,7 @@ impl List<'_> {
         }
     }
 
-    /// Adds the step for a signing root whose planned end a restore has lost. Returns true if that was an undo.
+    /// Adds the step for a signing root whose planned replacement a restore has lost. Returns true if an undo was lost.
     fn add_returned_root(&mut self) -> Result<bool, StoreError> {
         let returned = journal::returned_roots(self.view)?;
         let Some(root) =
@@ -226,7 +226,7 @@ impl List<'_> {
         Ok(is_undone)
     }
 
-    /// Adds the step that finishes a rotation. After a `theft` it cannot wait.
+    /// Adds the step that finishes a rotation. After a compromise (`theft`) the step is urgent.
     fn add_rotation(&mut self, outstanding: &Outstanding, theft: Option<Cause>) {
         let Some(finish_at) = outstanding.finish_at else { return };
         let mut waits_for = Vec::from_iter(outstanding.finish_waits_for.iter().map(Holder::name));
@@ -260,7 +260,7 @@ impl List<'_> {
     }
 }
 
-/// The most names in the text of a step.
+/// The maximum number of names in the text of a step.
 const NAMED_MAX: usize = 5;
 
 /// Returns the remaining steps.
@@ -302,17 +302,17 @@ pub fn checklist(
         lineage,
         steps: Vec::new(),
     };
-    // The intruder is shut out first. Then what is down comes back, and the cluster regains its strength.
+    // First shut the attacker out, then bring back what is down, then restore the cluster's redundancy.
     list.add_tasks(|task| matches!(task, Task::StopLost(_)));
     list.add_tasks(|task| matches!(task, Task::Unblocked(_)));
     list.add_restore()?;
     list.add_tasks(|task| *task == Task::CheckManagers);
     list.add_root_key()?;
     list.add_revocation(false)?;
-    // A confirmed rule would serve the intruder's nodes too.
+    // The review comes first, because a confirmed rule would serve the attacker's nodes too.
     list.add_tasks(|task| *task == Task::Review);
     list.add_confirmations(outstanding)?;
-    // Programs get their roots after a rotation that cannot wait.
+    // An urgent rotation finishes before applications get their roots.
     let is_undone = list.add_returned_root()?;
     if let Some(theft) = incidents::theft_below_former_root(view, now)?.filter(|_| !is_undone) {
         list.add_rotation(outstanding, Some(theft));
@@ -329,7 +329,7 @@ pub fn checklist(
     list.add_tasks(|task| *task == Task::TakeOffline);
     list.add_tasks(|task| *task == Task::Backup);
     list.add_tasks(|task| *task == Task::OldBackups);
-    // These may wait for weeks.
+    // These steps may wait for weeks.
     list.add_revocation(true)?;
     if !is_undone {
         list.add_rotation(outstanding, None);

@@ -40,25 +40,25 @@ struct Comparison<'a> {
     report: Report,
 }
 
-/// The holders that an intruder or a removed operator may have admitted. They remain valid.
+/// The criteria for the certificate owners that an attacker or a removed operator may have enrolled. They remain valid.
 #[derive(Default)]
 struct Suspects {
-    /// Holders that were admitted at this time or later are suspect.
+    /// Owners that were enrolled at this time or later are suspect.
     since: Option<UnixTime>,
-    /// Holders that these operators admitted are suspect.
+    /// Owners that these operators enrolled are suspect.
     operators: BTreeSet<SpiffeId>,
     /// True if a manager's keys may have leaked.
     has_manager: bool,
-    /// True if the keys of these operators may have leaked.
+    /// True if the keys of `operators` may have leaked.
     is_compromise: bool,
-    /// The nodes that were admitted by a rule as a compromised operator had set it.
+    /// The nodes that a join rule enrolled while a compromised operator was its last author.
     admitted: BTreeSet<SpiffeId>,
     /// The confirmation among the commands.
     confirmed: Option<Confirmed>,
 }
 
 impl Suspects {
-    /// Returns true if the intruder may have made this change.
+    /// Returns true if the attacker may have made this change.
     fn includes(&self, record: &AuditRecord) -> bool {
         self.since.is_some_and(|since| record.at >= since)
             || record.by.as_ref().is_some_and(|by| self.operators.contains(by))
@@ -147,7 +147,7 @@ impl Comparison<'_> {
         Ok(suspects)
     }
 
-    /// Returns the values that were written to `table` under keys with this prefix.
+    /// Returns the values that the commands have written to `rows`.
     fn written<K, V: Document>(&self, rows: Rows<K, V>) -> Result<Vec<V>, StoreError> {
         self.after.written(rows.span()).filter_map(|(row, value)| Some(decode(row.table, value?))).collect()
     }
@@ -162,7 +162,7 @@ impl Comparison<'_> {
         Ok(of(self.after)?.into_iter().filter(|admin| !before.contains(admin)).collect())
     }
 
-    /// Returns the holders whose rows were written, as they were before.
+    /// Returns the certificate owners whose rows the commands have written, in their state before the commands.
     fn written_holders(&self) -> Result<Vec<Holder>, StoreError> {
         let mut nodes: BTreeSet<SpiffeId> =
             self.written(NODES)?.into_iter().map(|node| node.identity).collect();
@@ -221,14 +221,14 @@ impl Comparison<'_> {
                     Some(Outcome::BelowFormerRoot)
                 }
                 _ if is.acceptance == Acceptance::Untrusted => concerns_all.then_some(Outcome::Distrusted),
-                // A more urgent reason hides the request in its standing.
+                // A more urgent reason to renew hides the request in the standing.
                 (None, Holder::Service(before), Holder::Service(after))
                     if is.acceptance == Acceptance::Accepted
                         && before.renewal_requested_at != after.renewal_requested_at =>
                 {
                     Some(Outcome::Renews)
                 }
-                // Its certificate stays, but it may lose the adopted root.
+                // The application's certificate stays valid, but the application may lose the imported root.
                 _ if ends_adopted && holder.kind() == HolderKind::Program => None,
                 _ => concerns_all.then_some(Outcome::Unchanged),
             };
@@ -272,7 +272,7 @@ impl Comparison<'_> {
         })
     }
 
-    /// Returns true if a compromised operator has set the admission rule of `holder`.
+    /// Returns true if a compromised operator has set the join rule of `holder`.
     fn has_suspect_rule(&self, holder: &Holder, suspects: &Suspects) -> Result<bool, StoreError> {
         let (Holder::Node(_, node), true) = (holder, suspects.is_compromise) else { return Ok(false) };
         if suspects.admitted.contains(&node.identity) {
@@ -316,7 +316,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Reports the effects on the credentials that give certificates again and again: ACME accounts, and rules.
+    /// Reports the effects on the credentials that obtain certificates repeatedly: ACME accounts, and rules.
     fn accounts_and_rules(&mut self, suspects: &Suspects) -> Result<(), StoreError> {
         let mut all = Vec::new();
         for account in apps::accounts(self.before)? {
@@ -384,7 +384,7 @@ impl Comparison<'_> {
         })
     }
 
-    /// Reports the effects on issuers and revoked certificates, and what external clients learn of them.
+    /// Reports the effects on issuers and revoked certificates, and what applications learn of them.
     fn authorities(&mut self, suspects: &Suspects, concerns_all: bool) -> Result<(), StoreError> {
         let before = issuers::all_issuers(self.before, self.now)?;
         let after = issuers::all_issuers(self.after, self.now)?;
@@ -419,7 +419,7 @@ impl Comparison<'_> {
         }
         for unknown in self.written(UNRECORDED_DISTRUSTED)? {
             self.report.add(Subject::Issuer, Outcome::Distrusted, unknown.key_hash.short(), self.now);
-            // A root lists only the certificates that a worker's journal has returned.
+            // A root's CRL can list only the issuer certificates that a worker has reported from its journal.
             if !issuers::issuer_certs(self.after, &unknown.key_hash, self.now)?.is_empty() {
                 verifiers.extend(self.after_distrust(None)?);
             }
@@ -440,7 +440,7 @@ impl Comparison<'_> {
             verifiers.extend(match issuer.map(|issuer| issuer.state) {
                 Some(IssuerState::Signing) => Some(Outcome::Revoked),
                 _ if issuer.is_some_and(|issuer| issuer.signs_lists) => Some(Outcome::Revoked),
-                // The root's CRL ends a removed manager's own certificate.
+                // The root's CRL invalidates a removed manager's own certificate.
                 Some(IssuerState::Retiring { .. })
                     if nodes::cert(self.after, &revocation.cert)?
                         .is_some_and(|cert| cert.node.role == Role::Manager) =>
@@ -462,7 +462,7 @@ impl Comparison<'_> {
                 None if certus_subjects::roots::adopted_cert(self.after, &revocation.cert)?.is_some() => {
                     Some(Outcome::NoList)
                 }
-                // Its manager was removed, or a restore has lost the issuer.
+                // The issuer's manager was removed, or a restore has lost the issuer.
                 Some(IssuerState::Retiring { .. }) | None => {
                     let id = revocation.cert.issuer.prefix();
                     self.report.add(Subject::Verifier, Outcome::ListCannotGrow, id, self.now);
@@ -471,7 +471,7 @@ impl Comparison<'_> {
             });
         }
         let has_other_roots = self.roots(suspects)?;
-        // A stolen manager concerns them even if none of its issuers is known, or is left to distrust.
+        // A compromised manager affects applications even if none of its issuers is known or still trusted.
         if verifiers.is_empty() && concerns_all && !ends_adopted && !has_other_roots && !suspects.has_manager
         {
             verifiers.insert(Outcome::Unchanged);
@@ -480,8 +480,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Returns the outcomes of distrusting `issuer`, or one that is on no record. A root lists a distrusted issuer
-    /// only if the managers have its key.
+    /// Returns the outcomes of distrusting `issuer`; `None` is an unrecorded issuer. A root's CRL lists a distrusted issuer
+    /// only if the managers have the root's key.
     fn after_distrust(&self, issuer: Option<&IssuerView>) -> Result<Vec<Outcome>, StoreError> {
         let is_offline =
             certus_subjects::roots::signing_root(self.after)?.is_some_and(|root| root.is_offline());
@@ -514,7 +514,7 @@ pub fn preview(
     Ok(Ok(comparison.report.finish()))
 }
 
-/// Returns false for most outcomes of a certificate that has a successor. One that was signed by hand may still be in
+/// Returns false for most outcomes of a certificate that has a successor. A manually issued certificate may still be in
 /// use, because a person installs the successor.
 fn is_of_interest(holder: &Holder, was: Standing, outcome: Outcome) -> bool {
     let is_replaced = matches!(holder, Holder::Service(cert) if cert.replaced_by.is_some());
@@ -526,7 +526,7 @@ fn is_of_interest(holder: &Holder, was: Standing, outcome: Outcome) -> bool {
     }
 }
 
-/// Returns the outcome for a holder, if its standing has changed.
+/// Returns the outcome for a certificate owner, if its standing has changed.
 fn outcome_of_change(was: Standing, is: Standing) -> Option<Outcome> {
     match is.acceptance {
         Acceptance::Revoked(_) | Acceptance::Forgotten if was.acceptance != is.acceptance => {

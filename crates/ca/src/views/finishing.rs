@@ -1,4 +1,4 @@
-//! Decides which certificates keep a root rotation from finishing: those below the former root that may be in use.
+//! Decides which certificates keep a root rotation from finishing: those below the previous root that may be in use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +10,12 @@ use certus_subjects::store::{StoreError, View};
 
 use super::standing::{Acceptance, Notice, Standings};
 
-/// What the connected workers say of the certificates of their programs and workloads.
+/// What the connected workers report about the certificates of their applications and workloads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// The certificates that each worker's programs have or still serve.
+    /// The certificates that each worker's applications have or still serve.
     pub reported: BTreeMap<SpiffeId, BTreeSet<CertId>>,
-    /// The workers with a program that lacks the signing root.
+    /// The workers with an application that lacks the signing root.
     pub without_root: BTreeSet<SpiffeId>,
 }
 
@@ -25,41 +25,41 @@ impl Usage {
         let is_program = matches!(cert.holder, ServiceHolder::Program { .. });
         let is_newest = cert.replaced_by.is_none();
         let Some(worker) = cert.holder.parent() else {
-            // A person needs time to install a successor, and then revokes the former certificate.
+            // A person needs time to install a successor, and then revokes the previous certificate.
             return is_newest || matches!(cert.holder, ServiceHolder::Manual { .. });
         };
         match self.reported.get(worker) {
             Some(in_use) => in_use.contains(&cert.cert),
             None if has_followed => false,
-            // The worker may have left before its program took the successor.
+            // The worker may have disconnected before its application loaded the successor.
             None => is_newest || is_program,
         }
     }
 }
 
-/// A valid certificate that leads to the former root only.
+/// A valid certificate that chains only to the previous root.
 struct Outdated {
     cert: ServiceCert,
-    /// True if the log says that its worker has followed to the signing root.
+    /// True if the log says that the applications of the certificate's worker no longer need the previous root.
     has_followed: bool,
 }
 
-/// Returns the valid certificates that may be in use and that lead to the former root only. A rotation does not finish
+/// Returns the valid certificates that may be in use and that chain only to the previous root. A rotation does not finish
 /// by itself while there are any.
 pub fn finish_waits_for(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
-    let in_use = outdated(view, now)?.into_iter().filter(|one| usage.may_be_in_use(one, one.has_followed));
+    let in_use = outdated(view, now)?.into_iter().filter(|candidate| usage.may_be_in_use(candidate, candidate.has_followed));
     let nodes = Standings::read(view, now)?.nodes_below_former_root()?;
-    Ok(in_use.map(|one| Holder::Service(one.cert)).chain(nodes).collect())
+    Ok(in_use.map(|candidate| Holder::Service(candidate.cert)).chain(nodes).collect())
 }
 
-/// Returns the connected workers whose programs no longer need the former root, unless the log says so already.
+/// Returns the connected workers whose applications no longer need the previous root, unless the log says so already.
 pub(super) fn new_followers(
     view: &dyn View,
     usage: &Usage,
     now: UnixTime,
 ) -> Result<Vec<SpiffeId>, StoreError> {
     let mut follows = BTreeMap::new();
-    for one in outdated(view, now)?.iter().filter(|one| !one.has_followed) {
+    for one in outdated(view, now)?.iter().filter(|candidate| !candidate.has_followed) {
         if let Some(worker) = one.cert.holder.parent().filter(|worker| usage.reported.contains_key(worker)) {
             *follows.entry(worker.clone()).or_insert(!usage.without_root.contains(worker)) &=
                 !usage.may_be_in_use(one, false);

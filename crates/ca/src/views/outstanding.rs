@@ -1,4 +1,4 @@
-//! Unfinished work of operators and holders, for the status and the metrics.
+//! Unfinished work of operators and certificate owners, for the status and the metrics.
 
 use std::collections::BTreeSet;
 
@@ -15,31 +15,31 @@ use super::standing::{Acceptance, RenewReason, Standings};
 /// The unfinished parts of the life cycle.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outstanding {
-    /// The time at which the rotation of the root is due to finish, if one is unfinished.
+    /// The time at which the root rotation is due to finish, if a rotation is unfinished.
     pub finish_at: Option<UnixTime>,
-    /// The holders that this rotation waits for.
+    /// The certificate owners that this rotation waits for.
     pub finish_waits_for: Vec<Holder>,
     /// The certificates that ACME accounts have not renewed in time or that are no longer trusted. Earliest expiry first,
     /// and the expired ones last.
     pub overdue_services: Vec<Holder>,
-    /// The names of the certificates by ACME or by hand that are no longer trusted, and have no successor.
+    /// The names of the ACME and manually issued certificates that are no longer trusted and have no successor.
     pub refused_services: Vec<String>,
-    /// The names of the certificates by hand that outlive the company's signature in their chain.
+    /// The names of the manually issued certificates that outlive the external root CA's signature in their chain.
     pub outdated_chains: Vec<String>,
     /// The accounts that wait for a confirmation.
     pub suspended_accounts: Vec<AccountId>,
-    /// The certificates that a person must renew: they expire soon, or their issuer has ended. In the same order.
+    /// The certificates that a person must renew: they expire soon, or their issuer no longer signs. Ordered as above.
     pub due_by_hand: Vec<ServiceCert>,
-    /// Those of both lists that were never replaced and have expired, with a name that no valid certificate has.
+    /// The expired, never replaced certificates of `overdue_services` and `due_by_hand` with a SAN that no valid one has.
     /// Latest expiry first.
     pub expired_services: Vec<ServiceCert>,
-    /// The rules for workloads that wait for a confirmation.
+    /// The workload rules that wait for a confirmation.
     pub suspended_rules: Vec<WorkloadRule>,
-    /// The admission rules that wait for a confirmation.
+    /// The join rules that wait for a confirmation.
     pub suspended_admission_rules: Vec<certus_pki::NodeId>,
 }
 
-/// How long an expired certificate of a service still counts: an alert must not end when the outage begins.
+/// How long an application's expired certificate is still reported: an alert must not end when the outage begins.
 const COUNTS_AFTER_EXPIRY: Lifetime = Lifetime::from_days(7);
 
 /// Returns the unfinished work at `now`.
@@ -53,7 +53,7 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
     let permit = |account| suspensions::permits(view, Credential::Account(account), now);
     let certs = apps::live_service_certs(view, now.minus(COUNTS_AFTER_EXPIRY))?;
     let (expired, valid) = certs.split_at(certs.partition_point(|cert| cert.not_after < now));
-    // A status has only the first of each list, and a week of expired ones must not hide the next expiry.
+    // The status shows only the start of each list, and a week of expired certificates must not hide the next expiry.
     for cert in valid.iter().chain(expired) {
         let is_expected = match cert.holder {
             ServiceHolder::Account { account, .. } => {
@@ -76,7 +76,7 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
         {
             found.outdated_chains.push(holder.name());
         }
-        // No list can take its revocation, and only a person can replace it.
+        // No CRL can list this certificate's revocation, and only a person can replace the certificate.
         let is_stranded = standing.issuer_retires && matches!(cert.holder, ServiceHolder::Manual { .. });
         let warns_at = match cert.holder {
             ServiceHolder::Manual { .. } => {
@@ -95,7 +95,7 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
             .extend((cert.not_after < now && cert.replaced_by.is_none()).then(|| cert.clone()));
     }
     if !found.expired_services.is_empty() {
-        // A service that was installed again has another account.
+        // An ACME client that was reinstalled has another account.
         let served: BTreeSet<String> = valid.iter().flat_map(ServiceCert::all_names).collect();
         found.expired_services.retain(|cert| cert.all_names().any(|name| !served.contains(&name)));
         found.expired_services.reverse();

@@ -21,12 +21,12 @@ impl Effects {
         self.effects.iter().find(|effect| effect.subject == subject && effect.outcome == outcome)
     }
 
-    /// Gives these holders of one kind another outcome than [`Outcome::Unchanged`]. With `is_all`, the holders that
-    /// had this outcome and are not among them become unchanged.
+    /// Moves `holders`, all of one kind, from [`Outcome::Unchanged`] to `outcome`. With `is_all`, the other owners that
+    /// had `outcome` become unchanged.
     pub fn assign(&mut self, kind: HolderKind, outcome: Outcome, holders: BTreeSet<String>, is_all: bool) {
         let subject = Subject::Holder(kind);
         let mut take = |outcome| {
-            let at = self.effects.iter().position(|one| (one.subject, one.outcome) == (subject, outcome));
+            let at = self.effects.iter().position(|effect| (effect.subject, effect.outcome) == (subject, outcome));
             let none = Effect { subject, outcome, count: 0, names: Vec::new(), until: None };
             at.map_or(none, |at| self.effects.remove(at))
         };
@@ -57,77 +57,77 @@ impl Effects {
 /// One outcome for all subjects of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effect {
-    /// The kind.
+    /// The kind of the subjects.
     pub subject: Subject,
     /// The subjects' outcome.
     pub outcome: Outcome,
-    /// The number of subjects; zero for verifiers, which the cluster does not know.
+    /// The number of subjects; zero for verifying applications, which the cluster does not know.
     pub count: u64,
     /// The names of up to [`PAGE_MAX`] subjects, newest first.
     pub names: Vec<String>,
-    /// The end of the outcome, if it ends by itself.
+    /// The time at which the outcome ends, if it ends by itself.
     pub until: Option<UnixTime>,
 }
 
 /// The subject of an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
-    /// Holders of one kind.
+    /// Certificate owners of one kind.
     Holder(HolderKind),
-    /// Tokens for nodes, and approvals.
+    /// Join tokens and approvals.
     Token,
-    /// Tokens for ACME accounts.
+    /// EAB credentials.
     ServiceToken,
     /// ACME accounts.
     Account,
-    /// Rules for workloads.
+    /// Workload rules.
     Rule,
-    /// Rules that admit nodes by tokens of OpenID Connect issuers.
+    /// OIDC join rules.
     AdmissionRule,
     /// Blocks.
     Block,
-    /// Issuers of both purposes.
+    /// Issuers for nodes and for applications.
     Issuer,
-    /// The adopted CA.
+    /// The imported CA.
     AdoptedCa,
     /// Settings of the cluster.
     Setting,
     /// Certificates of all kinds.
     Certificate,
-    /// External clients, which verify with a file of roots and with CRLs or OCSP.
+    /// Applications that verify certificates with a file of roots and with CRLs or OCSP.
     Verifier,
 }
 
 /// The outcome for a subject, the most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// The subject is revoked or deactivated. A verifier learns of the revocations.
+    /// The subject is revoked or deactivated. An application learns of the revocations.
     Revoked,
-    /// An issuer is distrusted. A holder is refused until it has renewed. A verifier finds the issuer in the root's
-    /// CRL.
+    /// An issuer is distrusted. A certificate owner is refused until it has renewed. An application finds the issuer in the
+    /// root's CRL.
     Distrusted,
-    /// An account gets no certificates. A service stays valid, but cannot renew.
+    /// An account gets no certificates. A certificate stays valid, but cannot be renewed.
     Suspended,
     /// An account or a rule stays suspended after a confirmation, because of another incident.
     OtherIncident,
     /// A block is set.
     Blocked,
-    /// A block has ended.
+    /// A block is removed.
     Unblocked,
-    /// Another block keeps the party of an ended one out.
+    /// Another block still keeps the unblocked party out.
     StillBlocked,
-    /// A token admits no new holders.
+    /// A token can no longer enrol anybody.
     Closed,
-    /// The subject stays, and an operator should check it.
+    /// The subject stays valid, and an operator should check it.
     Listed,
-    /// An intruder may have changed the subject, and the change stays in force.
+    /// An attacker may have changed the subject, and the change stays in force.
     Changed,
-    /// A token admits others, although a revoked holder has its secret. An account or a rule replaces a revoked
+    /// A token is still usable, although a revoked owner has its secret. An account or a rule can replace a revoked
     /// certificate.
     StillOpen,
-    /// The holder may have certificates that a restore has lost, and that no command can find.
+    /// The owner may have certificates that a restore has lost, and that no command can find.
     Unrecorded,
-    /// The subject's chain leads to the former root only.
+    /// The subject chains only to the previous root.
     BelowFormerRoot,
     /// The subject stays valid, and should renew now.
     Renews,
@@ -137,29 +137,29 @@ pub enum Outcome {
     GrantChanged,
     /// An account gets certificates again.
     Confirmed,
-    /// A verifier gets no further CRLs or roots: the worker that kept its files was revoked.
+    /// An application gets no further CRLs or roots: the worker that delivered its files was revoked.
     LosesWorker,
-    /// A verifier must replace its file of roots.
+    /// An application must replace its file of roots.
     ReplacesRoot,
-    /// A verifier that trusts one of these roots only refuses the cluster.
+    /// An application that trusts only one of these roots refuses the cluster's certificates.
     LosesRoot,
-    /// A verifier that trusts the company accepts stolen keys, until the company revokes these signatures.
+    /// An application that trusts the external root CA accepts compromised keys, until that CA revokes these signatures.
     TrustsSignature,
-    /// A verifier that trusts a former root only must replace its file: that root's list cannot grow.
+    /// An application that trusts only a previous root must replace its file: that root's CRL can no longer be updated.
     ReplacesFormerRoot,
-    /// A verifier accepts a distrusted issuer below a trusted root, until that root is replaced.
+    /// An application accepts a distrusted issuer below a trusted root, until that root is replaced.
     NeedsNewRoot,
-    /// A verifier learns of a distrusted issuer only when the root's key is online.
+    /// An application learns of a distrusted issuer only when the root's key is online.
     RootOffline,
-    /// A verifier accepts a removed manager's certificate until the offline root lists its issuer.
+    /// An application accepts a removed manager's certificate until the offline root's CRL lists the manager's issuer.
     ManagerUnlisted,
-    /// A verifier learns of a revocation by OCSP only: the issuer's manager was removed, or its token is away.
+    /// An application learns of a revocation by OCSP only: the issuer's manager was removed, or its HSM is unreachable.
     ListCannotGrow,
-    /// A verifier does not learn of a revocation: the cluster lacks the key of the adopted CA.
+    /// An application does not learn of a revocation: the cluster lacks the key of the imported CA.
     NoList,
-    /// A verifier refuses the certificates below a new CA, until it has the CRL of that CA.
+    /// An application refuses the certificates below a new CA, until it has the CRL of that CA.
     LacksList,
-    /// The subject continues under other roots.
+    /// The subject keeps working with the new roots.
     Follows,
     /// The subject is not affected.
     Unchanged,
@@ -271,8 +271,8 @@ impl Report {
     pub(super) fn finish(self) -> Effects {
         let effect = |((subject, outcome), Group { mut members, until })| {
             let count = Vec::len(&members) as u64;
-            members.sort_by(|one: &(UnixTime, String), other| {
-                other.0.cmp(&one.0).then_with(|| one.1.cmp(&other.1))
+            members.sort_by(|first: &(UnixTime, String), other| {
+                other.0.cmp(&first.0).then_with(|| first.1.cmp(&other.1))
             });
             let mut seen = BTreeSet::new();
             let names = members.into_iter().map(|(_, name)| name).filter(|name| seen.insert(name.clone()));

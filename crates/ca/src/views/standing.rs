@@ -1,4 +1,4 @@
-//! The standing of a holder. Status, lists, ARI, metrics and the effects of events all read it.
+//! The standing of a certificate owner. The status, listings, ARI, metrics and the effects of events all read it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,24 +15,24 @@ use certus_subjects::settings;
 use certus_subjects::store::{StoreError, View};
 use certus_subjects::suspensions::{self, Credential, Permit};
 
-/// The state of a holder: whether its certificate is accepted, and whether it can and should renew.
+/// The state of a certificate owner: whether its certificate is accepted, and whether it can and should renew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// The verifiers' verdict on the holder's newest certificate.
+    /// The verdict of a relying party on the owner's newest certificate.
     pub acceptance: Acceptance,
-    /// True if the holder can get another certificate without an operator.
+    /// True if the owner can get another certificate without an operator.
     pub may_renew: bool,
     /// The reason to renew before the usual time.
     pub renew_now: Option<RenewReason>,
-    /// The way in which the holder learns that it should renew.
+    /// How the owner learns that it should renew.
     pub notice: Notice,
-    /// True if the holder's chain leads only to a root that no longer signs.
+    /// True if the owner's chain leads only to a root that no longer signs.
     pub needs_former_root: bool,
-    /// True if the manager that signed the holder's certificate was removed.
+    /// True if the manager that signed the owner's certificate was removed.
     pub issuer_retires: bool,
 }
 
-/// The verdict on a certificate by a verifier with the cluster's current roots and CRLs.
+/// The verdict on a certificate by a relying party with the cluster's current roots and CRLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acceptance {
     /// The certificate is accepted.
@@ -43,49 +43,49 @@ pub enum Acceptance {
     Revoked(Reason),
     /// The certificate's issuer or its root is no longer trusted.
     Untrusted,
-    /// The managers have forgotten its node.
+    /// The managers have deleted the certificate's node.
     Forgotten,
 }
 
-/// The reason why a holder should renew now.
+/// The reason why a certificate owner should renew now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RenewReason {
-    /// The holder's certificate is not accepted.
+    /// The owner's certificate is not accepted.
     Refused,
-    /// The holder's chain does not end at the root that signs.
+    /// The owner's chain does not end at the signing root.
     RootReplaced,
-    /// The manager that signed the certificate was removed, so its CRL cannot grow.
+    /// The manager that signed the certificate was removed, so its CRL can no longer be updated.
     IssuerRetires,
     /// An operator requested the renewal.
     Requested,
 }
 
-/// The way in which a holder learns that it should renew.
+/// How a certificate owner learns that it should renew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// The managers send the holder a directive.
+    /// The managers send the owner a directive.
     Directive,
-    /// The holder polls ACME Renewal Information (ARI, RFC 9773), if its client supports that.
+    /// The owner polls ACME Renewal Information (ARI, RFC 9773), if its client supports ARI.
     RenewalInfo,
     /// The certificate belongs to a manager, which reads the replicated state.
     State,
     /// The managers tell the worker that requested the certificate.
     Parent,
-    /// The holder renews when it is next used.
+    /// The owner renews when it next uses the certificate.
     AtUse,
-    /// The holder cannot be notified.
+    /// The owner cannot be notified.
     None,
 }
 
-/// The rows that the standings of all holders depend on.
+/// The rows that the standings of all certificate owners depend on.
 pub struct Standings<'a> {
     view: &'a dyn View,
     now: UnixTime,
-    /// The state of each issuer. For a service issuer, also the key identifier of the root that signed it
+    /// The state of each issuer. For an issuer for applications, also the key identifier of the root that signed it
     /// last.
     issuers: BTreeMap<Sha256, (IssuerState, Vec<u8>)>,
-    /// For each service issuer that an earlier version re-signed: the time of that signature, and the time at
-    /// which the issuer was added. Those versions did not record the chains that services present.
+    /// For each issuer for applications that an earlier version re-signed: the time of that signature, and the time at
+    /// which the issuer was added. Those versions did not record the chains that applications present.
     signed_again: BTreeMap<Sha256, (UnixTime, UnixTime)>,
     /// `None` if the root was never replaced.
     roots: Option<Roots>,
@@ -98,15 +98,15 @@ pub struct Standings<'a> {
 /// The roots of a cluster that has replaced its root, by key identifier.
 struct Roots {
     signing: Vec<u8>,
-    /// The time at which the root that signs was made.
+    /// The time at which the signing root was created.
     signing_since: UnixTime,
-    /// The former root of an unfinished rotation.
+    /// The previous root of an unfinished rotation.
     replaced: Option<Vec<u8>>,
-    /// True while chains stay below that root, so that a renewal would change nothing.
+    /// True while chains stay below the previous root, so that a renewal would change nothing.
     is_held: bool,
-    /// True if the key of the root that signs is offline.
+    /// True if the signing root's key is offline.
     is_offline: bool,
-    /// The roots that a trusted one has signed, such as an undone root.
+    /// The roots that a trusted root has cross-signed, such as an undone root.
     cross_signed: Vec<Vec<u8>>,
 }
 
@@ -149,7 +149,7 @@ impl<'a> Standings<'a> {
             Roots {
                 signing: key_id(rotation.signing).unwrap_or_default(),
                 signing_since: signing.map_or(rotation.began_at, |root| {
-                    // A later root is valid since the cluster was created.
+                    // The validity of a later root is backdated to the creation of the cluster.
                     let by_expiry =
                         root.not_after().minus(certus_pki::defaults::ROOT_LIFETIME).min(rotation.began_at);
                     root.not_before().plus(BACKDATE).max(by_expiry)
@@ -168,7 +168,7 @@ impl<'a> Standings<'a> {
         Ok(Standings { view, now, issuers, signed_again, roots, unsigned, shared })
     }
 
-    /// Returns the active nodes whose certificates end with the former root.
+    /// Returns the active nodes whose certificates chain only to the previous root.
     pub(super) fn nodes_below_former_root(&self) -> Result<Vec<Holder>, StoreError> {
         let mut found = Vec::new();
         if self.unsigned.is_empty() {
@@ -254,7 +254,7 @@ impl<'a> Standings<'a> {
         })
     }
 
-    /// Returns the standing of a service's certificate. A service presents the chain that it got with its
+    /// Returns the standing of an application's certificate. An application presents the chain that it got with its
     /// certificate.
     fn of_service(&self, cert: &ServiceCert, notice: Notice) -> Result<Standing, StoreError> {
         let (issuer, issuer_root) = self.issuer(&cert.cert.issuer);
@@ -274,9 +274,9 @@ impl<'a> Standings<'a> {
             };
             is_replaced =
                 root != Some(&roots.signing[..]) && !(roots.is_held && root == roots.replaced.as_deref());
-            // The chain of an undone root goes on to the root that signed it.
+            // A chain through an undone root continues to the root that cross-signed it.
             let above = root.map(|root| issuers::above_undone(self.view, root)).transpose()?.flatten();
-            // Until its issuer is signed again, a renewal would give the same chain.
+            // Until the issuer is signed again, a renewal would give the same chain.
             is_replaced &= !(above.is_some()
                 && root == Some(issuer_root)
                 && issuer == IssuerState::Signing
@@ -340,8 +340,8 @@ pub fn standing(view: &dyn View, holder: &Holder, now: UnixTime) -> Result<Stand
     Standings::read(view, now)?.of(holder)
 }
 
-/// Returns those of the certificates that `worker` keeps for others that it should renew now. That includes the
-/// ones that are not on record as its own, as after a restore.
+/// Returns the certificates in `kept`, which `worker` holds for applications and workloads, that it should renew now.
+/// These include certificates that the database does not attribute to the worker, as after a restore.
 pub fn dependents_to_renew(
     view: &dyn View,
     worker: &SpiffeId,
@@ -354,9 +354,9 @@ pub fn dependents_to_renew(
     let mut due = Vec::new();
     for id in kept {
         let is_due = match apps::service_cert(view, id)?.filter(|cert| cert.holder.parent() == Some(worker)) {
-            // The renewal is refused, and so the status names the program.
+            // The renewal will be refused, which makes the status name the application.
             Some(cert) if cert.names.iter().any(|name| !is_for(&own_names, name)) => true,
-            // An earlier version has issued it.
+            // An earlier version has issued this certificate.
             Some(cert) if end.is_some_and(|end| cert.not_after > end.plus(PLAN_TOLERANCE)) => true,
             Some(cert) => standings.of(&Holder::Service(cert))?.renew_now.is_some(),
             None => true,

@@ -1,4 +1,4 @@
-//! The commands that are due by time, or because a holder has connected.
+//! The commands that are due because time has passed, or because a node has connected.
 //!
 //! The leader proposes them until none is left. They are derived from the state, so a crash loses nothing.
 
@@ -20,7 +20,7 @@ use super::standing::{Notice, Standings};
 use crate::command::Command;
 use crate::command::life_cycle::LifeCycleCommand;
 
-/// The leader's knowledge that is not replicated.
+/// The leader's local state, which is not replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Presence {
     /// The leader.
@@ -33,7 +33,7 @@ pub struct Presence {
     pub waiting: BTreeSet<SpiffeId>,
     /// The nodes that were directed to renew a moment ago.
     pub directed: BTreeSet<SpiffeId>,
-    /// The certificates and roots that other programs use.
+    /// The certificates and roots that applications use.
     pub usage: Usage,
 }
 
@@ -80,7 +80,7 @@ pub fn next_steps(view: &dyn View, presence: &Presence, now: UnixTime) -> Result
     Ok(steps)
 }
 
-/// Returns the connected nodes whose issuer has ended, or whose token has lost one of their names.
+/// Returns the connected nodes whose issuer no longer signs, or whose join token has lost one of their SANs.
 fn nodes_to_renew(
     view: &dyn View,
     presence: &Presence,
@@ -96,7 +96,7 @@ fn nodes_to_renew(
         let has_removed_name = matches!(&holder, Holder::Node(HolderKind::Worker, record)
             if record.state == NodeState::Active && tokens::has_removed_name(view, record)?);
         if has_removed_name
-            || standing.is_some_and(|own| own.notice == Notice::Directive && own.renew_now.is_some())
+            || standing.is_some_and(|standing| standing.notice == Notice::Directive && standing.renew_now.is_some())
         {
             due.push(node.clone());
         }
@@ -104,8 +104,8 @@ fn nodes_to_renew(
     Ok(due)
 }
 
-/// Returns the commands that are due when `worker` has stored its newest certificate `cert`. They revoke its former
-/// certificates that have a removed name, and end the right of the previous one to renew.
+/// Returns the commands that are due when `worker` has stored its newest certificate `cert`. They revoke the worker's earlier
+/// certificates that have a removed SAN, and stop the previous certificate from renewing.
 ///
 /// The renewal itself cannot do that: its response may be lost, and the worker then has only the previous certificate.
 pub fn steps_after_renewal(
@@ -126,7 +126,7 @@ pub fn steps_after_renewal(
             steps.push(Command::Revoke { target, reason: Reason::PrivilegeWithdrawn, by: manager.clone() });
         }
     }
-    // A node by a rule needs a JWT to renew, and with that it could as well join.
+    // A node that a join rule has enrolled needs a JWT to renew, and could as well join with that JWT.
     if cluster::uses(view, Feature::SafeDefaults)? && rules::admission(view, worker)?.is_none() {
         steps.push(
             LifeCycleCommand::ConfirmRenewal { node: worker.clone(), cert: *cert, by: manager.clone() }
@@ -136,7 +136,7 @@ pub fn steps_after_renewal(
     Ok(steps)
 }
 
-/// Forgets the nodes that are due to be forgotten, unless they are connected or wait for approval.
+/// Returns the commands that delete the nodes that are due for deletion, unless they are connected or wait for approval.
 fn forget(
     view: &dyn View,
     cluster: &ClusterState,

@@ -41,7 +41,7 @@ impl Effect {
         let shown = match self.outcome {
             _ if self.subject == Subject::Certificate => 0,
             Outcome::Unchanged | Outcome::Follows => 0,
-            // A confirmation lists all that it resumes.
+            // A confirmation names every credential that it resumes.
             Outcome::Confirmed => usize::MAX,
             Outcome::Listed | Outcome::Suspended | Outcome::OtherIncident | Outcome::Changed => {
                 NAMES_TO_CHECK
@@ -61,14 +61,14 @@ impl Effect {
             (Some(noun), 1) if names.is_empty() => format!("1 {noun}"),
             (Some(noun), count) if names.is_empty() => format!("{count} {noun}s"),
             (Some(noun), _) if self.subject == Subject::Issuer => format!("the {noun}s of {list}"),
-            // These may be known only by their join token.
+            // These subjects may be known only by their join token.
             (Some(noun), _) if self.outcome == Outcome::Unrecorded => format!("some {noun}s ({list})"),
             (Some(noun), 1) => format!("{noun} {list}"),
             (Some(noun), count) => format!("{count} {noun}s ({list})"),
         }
     }
 
-    /// Returns the name of the only subject, unless a shell would take it for more than text.
+    /// Returns the name of the only subject, unless the name is unsafe to paste into a shell.
     fn only_plain_name(&self) -> Option<&str> {
         let [name] = &self.names[..] else { return None };
         let is_plain = name.chars().all(|letter| letter.is_ascii_alphanumeric() || "/-_.:@".contains(letter));
@@ -77,7 +77,7 @@ impl Effect {
 }
 
 impl Subject {
-    /// Returns what one subject is called, or `None` if the sentence says that.
+    /// Returns the noun for one subject, or `None` if the sentence already contains the noun.
     fn noun(self) -> Option<&'static str> {
         Some(match self {
             Subject::Holder(HolderKind::Worker) => "worker",
@@ -106,10 +106,10 @@ impl Subject {
     }
 }
 
-/// The names in a sentence. JSON has more.
+/// The maximum number of names in a sentence. The JSON output has more.
 const NAMES_SHOWN: usize = 5;
 
-/// The limit of names for subjects that the operator should check.
+/// The maximum number of names for subjects that the operator should check.
 const NAMES_TO_CHECK: usize = 20;
 
 const WITHOUT_IMPORTED: &str = "remove the imported CA's root from your applications, and replace the certificates that it issued. \

@@ -1,4 +1,4 @@
-//! The feature and the requester of each command of the life cycle.
+//! The required feature and the requester of each life-cycle command.
 
 use certus_pki::{Feature, SpiffeId};
 use certus_subjects::tokens::CreateToken;
@@ -9,7 +9,7 @@ impl LifeCycleCommand {
     /// Returns the feature that must be in use before the command is proposed.
     pub(crate) fn feature(&self) -> Option<Feature> {
         match self {
-            // Only the manager that proposes it remains, so the command itself enables the feature.
+            // The proposer is the only manager that remains, so the command itself enables the feature.
             LifeCycleCommand::BeginGeneration(_) => None,
             LifeCycleCommand::SetTermsAndRanges { .. } => Some(Feature::OtherPrograms),
             LifeCycleCommand::SetNodeSubject { .. } => Some(Feature::GrantedNames),

@@ -1,4 +1,4 @@
-//! The steps that concern a company's signature of the root.
+//! The checklist steps that concern an external root CA's signature of the root.
 
 use certus_subjects::checklist::{Cause, OpenTask, Task};
 use certus_subjects::roots::{self, CompanyState, RootSignature};
@@ -8,7 +8,7 @@ use super::{List, named};
 use crate::views::outstanding::Outstanding;
 
 impl List<'_> {
-    /// Adds the step for a missing answer.
+    /// Adds the step that requests a missing signature from the external root CA.
     pub(super) fn add_request(&mut self) -> Result<(), StoreError> {
         let signing = roots::signing_root(self.view)?;
         let (is_planned, until_then) = match self.company {
@@ -38,7 +38,7 @@ impl List<'_> {
         Ok(())
     }
 
-    /// Adds the step for the certificates by hand whose chains lack the current signature.
+    /// Adds the step for the manually issued certificates whose chains lack the current signature.
     pub(super) fn add_chains(&mut self, outstanding: &Outstanding) {
         if outstanding.outdated_chains.is_empty() || self.company.is_none() {
             return;
@@ -52,7 +52,7 @@ impl List<'_> {
         }
     }
 
-    /// Adds the revocation of signatures after planned work, or after an incident. Their expiry ends it too.
+    /// Adds the step that revokes signatures, after planned work or after an incident. The step also ends when they expire.
     pub(super) fn add_revocation(&mut self, is_planned: bool) -> Result<(), StoreError> {
         let open = self.tasks.iter().find(|open| open.task == Task::RevokeSignatures);
         let open = open.filter(|open| open.cause.is_planned() == is_planned && !self.unneeded.is_empty());
@@ -79,7 +79,7 @@ impl List<'_> {
             let is_later = |open: &OpenTask| open.task == incident.task && open.since > incident.since;
             self.tasks.iter().any(|open| is_later(open) && open.cause.is_planned())
         };
-        // Holders may still present the signature of a root that nobody has stolen.
+        // Certificate owners may still present the signature of a root that is not compromised.
         let when = match cause {
             Cause::Restore => {
                 Some("once every node and application has a certificate from the restored cluster")
@@ -97,7 +97,7 @@ impl List<'_> {
         let (at_once, later): (Vec<_>, Vec<_>) =
             self.unneeded.iter().partition(|(_, is_stolen)| *is_stolen || when.is_none());
         let list = |all: &[&(RootSignature, bool)]| {
-            Vec::from_iter(all.iter().map(|(one, _)| one.to_string())).join(", ")
+            Vec::from_iter(all.iter().map(|(signature, _)| signature.to_string())).join(", ")
         };
         let ask = "have the external CA revoke these certificates";
         let what = match (when.filter(|_| !later.is_empty()), at_once.is_empty()) {

@@ -13,7 +13,7 @@ impl List<'_> {
             false => "certus cluster root rotate --compromised --yes",
         };
         let step = |text: &str, command: &str| {
-            (text.to_owned(), Vec::from_iter(Some(command.to_owned()).filter(|one| !one.is_empty())))
+            (text.to_owned(), Vec::from_iter(Some(command.to_owned()).filter(|command| !command.is_empty())))
         };
         match task {
             Task::StopLost(ids) => step(
@@ -150,7 +150,7 @@ impl List<'_> {
                 "certus cluster backup FILE --data-dir DIR",
             ),
             Task::OldBackups => {
-                // One tick ends the tasks of both causes.
+                // Marking the step as done closes the tasks of both causes.
                 let open = self.tasks.iter().filter(|open| open.task == Task::OldBackups);
                 let texts = open.map(|open| match open.cause.is_planned() {
                     true => format!(

@@ -1,4 +1,4 @@
-//! The effects of an event on an adopted CA.
+//! The effects of an event on an imported CA.
 
 use certus_pki::CertId;
 use certus_subjects::roots::{self, ROOT_SIGNATURES};
@@ -8,7 +8,7 @@ use super::{Comparison, Suspects};
 use crate::views::report::{Outcome, Subject};
 
 impl Comparison<'_> {
-    /// Reports a CA that is no longer trusted, or that an intruder may have adopted. Returns true for the former.
+    /// Reports an imported CA that is now distrusted, or that an attacker may have imported. Returns true if it is distrusted.
     pub(super) fn adopted_ca(&mut self, suspects: &Suspects) -> Result<bool, StoreError> {
         let (outcome, adopted) = match (roots::adopted_ca(self.before)?, roots::adopted_ca(self.after)?) {
             (Some(ca), None) if suspects.has_manager => (Outcome::Distrusted, ca),
@@ -27,7 +27,7 @@ impl Comparison<'_> {
         Ok(outcome != Outcome::Listed)
     }
 
-    /// Returns true for a company's new signature of the root. While a CA is adopted, it is revoked for nodes only: other programs need it.
+    /// Returns true for a new external signature of the root. With an imported CA, it is revoked for nodes, not applications.
     pub(super) fn is_new_root_signature(&self, cert: &CertId) -> Result<bool, StoreError> {
         if !self.after.has_written(ROOT_SIGNATURES.span()) {
             return Ok(false);

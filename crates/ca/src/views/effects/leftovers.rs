@@ -1,4 +1,4 @@
-//! Lists what stays in force although an intruder may use it: open tokens, the files of programs, and changed terms and settings.
+//! Reports what stays valid although an attacker may use it: open tokens, applications' files, changed terms and settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,8 +23,8 @@ use crate::command::service::ServiceCommand;
 use crate::views::report::{Outcome, Subject};
 
 impl Comparison<'_> {
-    /// Reports the open tokens with which revoked workers or ended accounts were admitted. Their machines may
-    /// still have them. Such a token stays open only while a manager lacks the feature `safe-defaults`.
+    /// Reports the open tokens that enrolled revoked workers or deactivated accounts. Their machines may still
+    /// have those tokens. Such a token stays open only while a manager lacks the feature `safe-defaults`.
     pub(super) fn open_tokens_of_revoked(&mut self) -> Result<(), StoreError> {
         if cluster::uses(self.after, certus_pki::Feature::SafeDefaults)? {
             return Ok(());
@@ -49,8 +49,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Reports the operators that a revoked token has admitted, and who stay: the caller, and those who have joined again.
-    /// After a compromise, reports those whom an approval has recorded: a restore may have lost her token for them.
+    /// Reports the operators of a revoked join token who stay active: the caller, and those who have joined again. After a
+    /// compromise, also reports those whom an approval has recorded: a restore may have lost the suspect's token for them.
     pub(super) fn former_holders_of_revoked(&mut self, commands: &[Command]) -> Result<(), StoreError> {
         let mut former = BTreeSet::new();
         for command in commands {
@@ -93,7 +93,7 @@ impl Comparison<'_> {
         Ok(restores.find(|restore| joined_at.is_none_or(|at| at <= restore.at)))
     }
 
-    /// Reports the accounts and rules by which the holders of revoked certificates get new ones.
+    /// Reports the accounts and rules through which the owners of revoked certificates can get new certificates.
     pub(super) fn sources_of_revoked(&mut self) -> Result<(), StoreError> {
         let mut open = BTreeSet::new();
         for cert in self.written(SERVICE_CERTS)? {
@@ -118,7 +118,7 @@ impl Comparison<'_> {
             let is_active =
                 nodes::node(self.after, &cert.node)?.is_some_and(|node| node.state == NodeState::Active);
             if let Some(rule) =
-                rules::admission(self.after, &cert.node)?.and_then(|one| one.rule).filter(|_| is_active)
+                rules::admission(self.after, &cert.node)?.and_then(|admission| admission.rule).filter(|_| is_active)
             {
                 open.insert((
                     Subject::AdmissionRule,
@@ -135,14 +135,14 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Reports the nodes that still have a valid certificate with the id or a name of a revoked one.
+    /// Reports the nodes that still have a valid certificate with the id or a SAN of a revoked certificate.
     pub(super) fn nodes_with_revoked_names(&mut self) -> Result<(), StoreError> {
         let certs = self.written(CERTS)?.into_iter();
         let mut nodes: BTreeSet<SpiffeId> =
             certs.filter(|cert| cert.revoked.is_some()).map(|cert| cert.node).collect();
         let mut names = Vec::new();
         for cert in self.written(SERVICE_CERTS)? {
-            // The withdrawal of a worker is not about its names.
+            // Revoking a worker is not aimed at the SANs of its applications.
             let is_with_worker = match &cert.holder {
                 ServiceHolder::Program { node, .. } => apps::active_parent(self.after, node)?.is_none(),
                 _ => false,
@@ -167,7 +167,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Reports the programs of revoked workers. They run on with their last CRLs and roots.
+    /// Reports the applications of revoked workers. They keep running with their last CRLs and roots.
     pub(super) fn programs_of_revoked(&mut self) -> Result<(), StoreError> {
         for cert in self.written(SERVICE_CERTS)? {
             if let ServiceHolder::Program { node, .. } = &cert.holder
@@ -181,7 +181,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Reports the withdrawn parties that may have valid certificates from between a backup and its restore.
+    /// Reports the revoked or blocked parties that may have valid certificates from between a backup and its restore.
     pub(super) fn lost_certificates_of_revoked(&mut self, commands: &[Command]) -> Result<(), StoreError> {
         let longest = cluster::cluster_state(self.before)?.map(|cluster| cluster.longest_lifetime());
         let Some((restore, longest)) = journal::restores(self.before)?.pop().zip(longest) else {
@@ -195,7 +195,7 @@ impl Comparison<'_> {
         for node in self.written(NODES)? {
             let Some(holder) = nodes::node_holder(self.before, &node.identity)? else { continue };
             let was_active = matches!(&holder, Holder::Node(_, was) if was.state == NodeState::Active);
-            // A worker that has returned its journal has returned its receipts, and one that has joined since has none.
+            // A worker that has reported its journal has reported its receipts. A worker that has joined since has none.
             let is_known = restore.at < node.admitted_at
                 || journal::has_returned(self.before, &node.identity, restore.generation)?;
             if was_active
@@ -217,7 +217,7 @@ impl Comparison<'_> {
                 BlockTarget::Address(_) if blocks::block(self.before, &block.target)?.is_some() => continue,
                 BlockTarget::Address(_) => HolderKind::Operator,
                 BlockTarget::Id(id) => {
-                    // The first loop has decided on those with a record.
+                    // The first loop has handled the nodes that have a record.
                     let was = nodes::node(self.before, id)?;
                     if id.role == Role::Manager
                         || was
@@ -242,7 +242,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Describes the holders that `command` revokes by their origin. The record lacks those admitted after the backup.
+    /// Describes the owners that `command` revokes by their origin. The database lacks those enrolled after the backup.
     fn lost_holders(
         &self,
         command: &Command,
@@ -253,7 +253,7 @@ impl Comparison<'_> {
         Ok(match command {
             LifeCycleCommand::RemoveRule { name, revoke, .. } => {
                 let role =
-                    rules::admission_rule(self.before, name)?.map_or(Role::Worker, |one| one.rule.role);
+                    rules::admission_rule(self.before, name)?.map_or(Role::Worker, |record| record.rule.role);
                 (*revoke || role == Role::Client).then(|| (kind_of(role), format!("by the rule {name}")))
             }
             LifeCycleCommand::RevokeAll { selection: Selection::Token(id), .. } => {
@@ -278,7 +278,7 @@ impl Comparison<'_> {
         })
     }
 
-    /// Returns the workers whose programs or workloads `commands` take a right from, and whose receipts are not back yet.
+    /// Returns the workers with unreported receipts whose applications or workloads lose a right by `commands`.
     fn absent_workers(&self, commands: &[Command], restore: &Restore) -> Result<Vec<SpiffeId>, StoreError> {
         let (mut parents, mut rules, mut tokens) = (BTreeSet::new(), Vec::new(), Vec::new());
         for command in commands {
@@ -300,7 +300,7 @@ impl Comparison<'_> {
                 let token = nodes::node(self.before, &worker)?.and_then(|record| record.admitted_by);
                 if parents.contains(&worker)
                     || rules.iter().any(|rule| rule.matches(&worker.id))
-                    || token.is_some_and(|own| tokens.contains(&own))
+                    || token.is_some_and(|token| tokens.contains(&token))
                 {
                     absent.push(worker);
                 }
@@ -309,7 +309,7 @@ impl Comparison<'_> {
         Ok(absent)
     }
 
-    /// Returns the nodes that rules admitted while one of `operators` had set them last, or by their hand-overs.
+    /// Returns the nodes enrolled by join rules that one of `operators` had set last, or by those operators' hand-overs.
     /// Only the audit log has the rules that were removed or replaced since.
     pub(super) fn admitted_by_rules_of(
         &self,
@@ -335,8 +335,8 @@ impl Comparison<'_> {
         Ok(nodes)
     }
 
-    /// Reports the tokens and settings that an intruder may have changed. Only a compromise reads the audit
-    /// log for this.
+    /// Reports the tokens and settings that an attacker may have changed. Reads the audit log, but only after
+    /// a compromise.
     pub(super) fn changes_of_intruder(&mut self, suspects: &Suspects) -> Result<(), StoreError> {
         if suspects.since.is_none() && !suspects.is_compromise {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The effects of an event on the programs that trust one root: the cluster's, a former one, or the company's.
+//! The effects of an event on applications that trust one root: the current root, a previous root or an external root CA.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::{Comparison, Suspects};
 use crate::views::report::{Outcome, Subject};
 
 impl Comparison<'_> {
-    /// Reports these effects. Returns false if there are none.
+    /// Reports the effects on those applications. Returns false if there are none.
     pub(super) fn roots(&mut self, suspects: &Suspects) -> Result<bool, StoreError> {
         let now = self.now;
         let (was, is) = (roots::company(self.before, now)?, roots::company(self.after, now)?);
@@ -30,7 +30,7 @@ impl Comparison<'_> {
                 .for_each(|root| self.report.add(Subject::Verifier, Outcome::LosesRoot, root.subject, now));
         }
         if suspects.has_manager || outcome == Some(Outcome::ReplacesRoot) {
-            // The thief of a manager has the keys of the trusted roots too.
+            // An attacker who has compromised a manager has the keys of the trusted roots too.
             let has_root =
                 outcome.is_none() && roots::signing_root(self.after)?.is_some_and(|root| !root.is_offline());
             let signatures = if has_root { roots::valid_signatures } else { roots::unneeded_signatures };
@@ -38,7 +38,7 @@ impl Comparison<'_> {
                 self.report.add(Subject::Verifier, Outcome::TrustsSignature, signature, now);
             }
         }
-        // Their files from before the rotation ended with the company's answer.
+        // Root files from before the rotation stopped working when the external root CA's signature was installed.
         if let Some(outcome) = outcome.filter(|_| !(is_signed(was) && is_signed(is))) {
             self.report.note(Subject::Verifier, outcome);
         }
@@ -61,7 +61,7 @@ impl Comparison<'_> {
     }
 }
 
-/// A CA's subject and key identifier. A company may keep the subject when it replaces a key.
+/// A CA's subject and key identifier. An external root CA may keep its subject when it replaces its key.
 type Authority = (String, Option<Vec<u8>>);
 
 fn is_signed(company: Option<Company>) -> bool {
@@ -74,7 +74,7 @@ fn reached(view: &dyn View, now: UnixTime) -> Result<BTreeSet<Authority>, StoreE
     if is_signed(roots::company(view, now)?) {
         trusted.roots.truncate(1);
     }
-    // From each trusted root, because a preview has no real cross-certificate for the new one.
+    // Starts from each trusted root, because a preview has no real cross-certificate for the new root.
     let mut all = BTreeSet::new();
     for root in &trusted.roots {
         let crosses = trusted.crosses_above(root).into_iter();

@@ -1,4 +1,4 @@
-//! Reports the blocks that commands set and end, and the suspensions that a confirmation leaves to other incidents.
+//! Reports the blocks that commands set and remove, and the suspensions that remain after a confirmation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,12 +20,12 @@ use crate::views::report::{Outcome, Subject};
 pub(super) struct Confirmed {
     pub(super) kind: Suspendable,
     pub(super) since: UnixTime,
-    /// The numbers of its incidents.
+    /// The numbers of the confirmed incidents.
     incidents: BTreeSet<u64>,
 }
 
 impl Confirmed {
-    /// Returns the confirmation that `command` is, if any.
+    /// Returns the confirmation in `command`, if there is one.
     pub(super) fn of(view: &dyn View, command: &Command) -> Result<Option<Confirmed>, StoreError> {
         let (kind, names, since) = match command {
             Command::LifeCycle(LifeCycleCommand::ConfirmIncidents {
@@ -49,13 +49,13 @@ impl Confirmed {
         Ok(Some(Confirmed {
             kind,
             since: cluster::earliest_record_of(view, since)?,
-            incidents: incidents.iter().map(|one| one.number).collect(),
+            incidents: incidents.iter().map(|incident| incident.number).collect(),
         }))
     }
 }
 
 impl Comparison<'_> {
-    /// Reports a credential that other incidents keep suspended after a confirmation. Returns true if it did.
+    /// Reports a credential that other incidents keep suspended after a confirmation. Returns true if it was reported.
     pub(super) fn other_incidents(
         &mut self,
         (kind, subject): (Suspendable, Subject),
@@ -75,8 +75,8 @@ impl Comparison<'_> {
             return Ok(false);
         }
         let all =
-            suspensions::all_incidents(self.after)?.into_iter().filter(|one| open.contains(&one.number));
-        let incidents: Vec<String> = all.map(|one| one.to_string()).collect();
+            suspensions::all_incidents(self.after)?.into_iter().filter(|incident| open.contains(&incident.number));
+        let incidents: Vec<String> = all.map(|incident| incident.to_string()).collect();
         self.report.add(
             subject,
             Outcome::OtherIncident,
@@ -88,7 +88,7 @@ impl Comparison<'_> {
 
     pub(super) fn blocks(&mut self, suspects: &Suspects) -> Result<(), StoreError> {
         let mut remaining = BTreeMap::new();
-        // A dry run may include the migration, which only writes down the blocks that hold already.
+        // A dry run may include the migration, which only records the blocks that are already in effect.
         let is_migrated = replay::has(self.before, Feature::Withdrawals)?;
         let implied = if is_migrated { Vec::new() } else { blocks::implied_blocks(self.before, self.now)? };
         for (row, _) in self.after.written(BLOCKS.span()) {
@@ -105,7 +105,7 @@ impl Comparison<'_> {
             }
             match (was, is) {
                 (None, Some(block)) => {
-                    if implied.iter().all(|one| one.target != block.target) {
+                    if implied.iter().all(|other| other.target != block.target) {
                         self.report.add(Subject::Block, Outcome::Blocked, &block.target, block.at);
                         if let Some(ids) = self.shared_ids(&block)? {
                             self.report.add(Subject::Block, Outcome::Closed, ids, block.at);
@@ -116,10 +116,10 @@ impl Comparison<'_> {
                     self.report.add(Subject::Block, Outcome::Unblocked, &block.target, block.at);
                     if let (BlockTarget::Id(id), Some(_)) = (&block.target, self.shared_ids(&block)?) {
                         let others = blocks::blocks_on_siblings(self.after, id)?;
-                        remaining.extend(others.into_iter().map(|one| (one.target.to_string(), one.at)));
+                        remaining.extend(others.into_iter().map(|other| (other.target.to_string(), other.at)));
                     }
                     remaining.extend(
-                        self.same_party(&block)?.into_iter().map(|one| (one.target.to_string(), one.at)),
+                        self.same_party(&block)?.into_iter().map(|other| (other.target.to_string(), other.at)),
                     );
                 }
                 (Some(was), Some(is)) => {
@@ -136,17 +136,17 @@ impl Comparison<'_> {
         self.ended_by_intruder(suspects)
     }
 
-    /// Returns the pattern of the ids that cannot join while `block` holds, if its id is one of a shared rule.
+    /// Returns the pattern of the ids that `block` keeps from joining, if the blocked id belongs to a shared join rule.
     fn shared_ids(&self, block: &Block) -> Result<Option<String>, StoreError> {
         let BlockTarget::Id(node) = &block.target else { return Ok(None) };
         let Some(stem) = rules::stem_of(&node.id) else { return Ok(None) };
         let has_rule = rules::admission_rules(self.after)?
             .iter()
-            .any(|one| one.rule.is_shared() && one.rule.role == node.role);
+            .any(|record| record.rule.is_shared() && record.rule.role == node.role);
         Ok(has_rule.then(|| format!("{}/{stem}{}", node.role, AdmissionRule::SHARED)))
     }
 
-    /// Returns the remaining blocks that cover the party of an ended one.
+    /// Returns the remaining blocks that cover the same machine or person as the removed block `ended`.
     fn same_party(&self, ended: &Block) -> Result<Vec<Block>, StoreError> {
         let now =
             blocks::new_block(self.before, ended.target.clone(), ended.by.clone(), ended.at, ended.reason)?;
@@ -160,7 +160,7 @@ impl Comparison<'_> {
         Ok(blocks.collect::<Result<Vec<_>, _>>()?.concat())
     }
 
-    /// Reports the blocks that an intruder may have ended.
+    /// Reports the blocks that an attacker may have removed.
     fn ended_by_intruder(&mut self, suspects: &Suspects) -> Result<(), StoreError> {
         if suspects.since.is_none() && !suspects.is_compromise {
             return Ok(());
