@@ -78,7 +78,7 @@ pub fn create_account(
     Ok(ServiceReply::Account { account: id, created: true })
 }
 
-/// Returns the account with this key, unless it has ended.
+/// Returns the account with this key, unless the account was deactivated or its token revoked.
 fn open_account_with(change_set: &ChangeSet<'_>, key_hash: &Sha256) -> Result<Option<AccountId>, Abort> {
     let Some(id) = service_account_by_key(change_set.view, key_hash)? else { return Ok(None) };
     match existing_account(change_set.view, &id) {

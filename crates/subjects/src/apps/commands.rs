@@ -30,7 +30,7 @@ pub fn existing_cert(change_set: &ChangeSet<'_>, cert: &CertId) -> Result<Servic
     Ok(record.ok_or(Refusal::UnknownCertificate { cert: *cert })?)
 }
 
-/// Revokes a certificate at an operator's request. Returns `None` if it is not a service's certificate.
+/// Revokes a certificate at an operator's request. Returns `None` if it is not an application's certificate.
 pub(crate) fn revoke_by_operator(
     change_set: &mut ChangeSet<'_>,
     cert: &CertId,
@@ -40,7 +40,7 @@ pub(crate) fn revoke_by_operator(
     let is_meant = |receipt: &Receipt| receipt.cert == *cert && !receipt.origin.is_own();
     if let Some(record) = service_cert(change_set.view, cert)? {
         let is_theft = reason == Reason::KeyCompromise && change_set.has_safe_defaults()?;
-        // The account may still be open although this certificate was revoked for another reason.
+        // The account may still be active although this certificate was revoked for another reason.
         let has_account = matches!(record.holder, ServiceHolder::Account { .. });
         if record.revoked.is_none() || !(is_theft && has_account) {
             revoke_record(change_set, record.clone(), reason)?;

@@ -1,4 +1,4 @@
-//! Responds to the theft of an ACME client.
+//! Responds to the compromise of an ACME client.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,8 @@ use crate::decision::{Abort, ChangeSet};
 use crate::suspensions::{self, Credential, Permit};
 use crate::tokens;
 
-/// Responds to the theft of the keys of `stolen`. An ACME client keeps its account key and its token beside them, so
-/// the accounts are suspended, their tokens are closed, and their other certificates are revoked.
+/// Responds to the key compromise of `stolen`. An ACME client stores its account key and EAB credentials beside those keys,
+/// so this suspends the accounts, stops their tokens from creating more accounts, and revokes their other certificates.
 pub(crate) fn stolen_accounts(change_set: &mut ChangeSet<'_>, stolen: &[ServiceCert]) -> Result<(), Abort> {
     let (view, at) = (change_set.view, change_set.at);
     let keys: BTreeSet<Sha256> = stolen.iter().map(|cert| cert.key_hash).collect();

@@ -1,4 +1,4 @@
-//! Reads the certificates that workers request for others, and the rules for workloads.
+//! Reads the certificates that workers request for applications and workloads, and the workload rules.
 
 use certus_pki::defaults::LEAF_LIFETIME_MIN;
 use certus_pki::{CertId, NodeId, SpiffeId, UnixTime};
@@ -31,8 +31,8 @@ pub fn dependents(view: &dyn View, worker: &SpiffeId, now: UnixTime) -> Result<V
 
 /// Returns the latest expiry for a certificate that `worker` requests at `now`; `None` if only the lifetime limits it.
 ///
-/// The right of a worker that a rule has admitted ends with its newest certificate. Any other worker keeps its right until
-/// it is revoked or forgotten, which revokes these certificates.
+/// A worker that enrolled through a join rule loses its authorization when its newest certificate expires. Any other worker
+/// stays authorized until it is revoked or deleted, which also revokes the certificates that it requested.
 pub fn dependents_end(
     view: &dyn View,
     worker: &SpiffeId,
@@ -45,8 +45,8 @@ pub fn dependents_end(
     Ok(newest.map(|cert| cert.not_after).max(Some(now.plus(LEAF_LIFETIME_MIN))))
 }
 
-/// Returns true if the node or workload that got this certificate has lost the right by which it did. No revocation
-/// says that of an expired certificate.
+/// Returns true if the node or workload that got this certificate is no longer authorized to have it. Revocations cannot
+/// show this for an expired certificate.
 pub fn has_lost_right(view: &dyn View, id: &CertId) -> Result<bool, StoreError> {
     let is_gone = |holder: Option<NodeRecord>, issued_at| {
         holder.is_none_or(|node| node.state != NodeState::Active || node.admitted_at > issued_at)
@@ -63,7 +63,7 @@ pub fn has_lost_right(view: &dyn View, id: &CertId) -> Result<bool, StoreError> 
     Ok(!has_rule || is_gone(active_parent(view, &node)?, issued_at))
 }
 
-/// Returns the record of `worker`, unless it or its newest certificate was revoked.
+/// Returns the record of `worker`, unless the worker or its newest certificate was revoked.
 pub fn active_parent(view: &dyn View, worker: &SpiffeId) -> Result<Option<NodeRecord>, StoreError> {
     let Some(record) = node(view, worker)?.filter(|record| record.state == NodeState::Active) else {
         return Ok(None);
@@ -77,7 +77,7 @@ pub fn workload_rules(view: &dyn View, workload: Option<&NodeId>) -> Result<Vec<
         Some(workload) => WORKLOAD_RULES.under(Slash(RuleId::of(workload, "").workload)).all(view)?,
         None => WORKLOAD_RULES.span().all(view)?,
     };
-    rules.sort_by(|one, other| (&one.workload, &one.nodes).cmp(&(&other.workload, &other.nodes)));
+    rules.sort_by(|rule, other| (&rule.workload, &rule.nodes).cmp(&(&other.workload, &other.nodes)));
     Ok(rules)
 }
 

@@ -1,4 +1,4 @@
-//! Records the certificate of a holder that is not a node: compares it with a current plan, then stores it.
+//! Records an application's certificate: compares the certificate with a current plan, then stores it.
 
 use certus_pki::defaults::MANUAL_WARNING;
 use certus_pki::renewal::overdue_at;
@@ -74,7 +74,7 @@ pub fn issue(
     Ok(ServiceReply::Issued { cert, der: der.to_vec(), existing: false })
 }
 
-/// Returns the id of a certificate that matches its plan, has an active issuer and a new serial.
+/// Checks that a certificate matches its plan, has an active issuer and has an unused serial. Returns its id.
 fn check_against_plan(
     change_set: &ChangeSet<'_>,
     request: &ServiceRequest,
@@ -119,7 +119,7 @@ fn issuer_der(
     Ok(issuer.ok_or_else(|| Refusal::IssuerNotActive { actual: issuers::hex(key_id) })?.der)
 }
 
-/// Writes the rows that only some kinds of holders have.
+/// Writes the rows that are specific to the kind of certificate owner.
 fn put_rows_of_holder(
     change_set: &mut ChangeSet<'_>,
     record: &ServiceCert,
@@ -138,7 +138,7 @@ fn put_rows_of_holder(
             change_set.mark(DEPENDENTS.at((Slash(node), not_after, cert)));
             change_set.put(DEPENDENTS_COUNTS.at(node), &day);
         }
-        // The issuer must stay trusted, and keep a valid CRL, for that long after its manager is removed.
+        // After its manager is removed, the issuer must stay trusted and keep a valid CRL until this certificate expires.
         (_, ServiceHolder::Manual { .. })
             if not_after > change_set.at.plus(change_set.cluster.longest_lifetime())
                 && issuers::signed_until(change_set.view, &cert.issuer)? < Some(not_after) =>
@@ -147,7 +147,7 @@ fn put_rows_of_holder(
         }
         _ => {}
     }
-    // The record of an issuer for nodes keeps its first certificate, whichever root has signed it since.
+    // The record of a node issuer keeps the issuer's first certificate, even if another root has signed the issuer since.
     if let ServiceHolder::Workload { .. } = record.holder
         && let Some(issuer) = issuers::issuer(change_set.view, &cert.issuer)?
         && let Some(root) = issuers::chain_root(change_set.view, &issuer.der, change_set.at)?
@@ -157,13 +157,13 @@ fn put_rows_of_holder(
     Ok(())
 }
 
-/// Marks the certificates that a new one replaces: the one that the request names, and the last of its series.
+/// Marks as replaced the certificate that the request names in `replaces`, and the last certificate of its series.
 fn mark_replaced(change_set: &mut ChangeSet<'_>, request: &ServiceRequest, by: CertId) -> Result<(), Abort> {
     let is_same_set = |cert: &ServiceCert| {
         cert.names.len() == request.names.len() && cert.names.iter().all(|name| request.names.contains(name))
     };
     let mut replaced = Vec::new();
-    // The pods of a service share their first name; the last name is unique to each pod.
+    // The pods of a Kubernetes Service share their first SAN; the last SAN is unique to each pod.
     let is_pod = matches!(request.holder, ServiceHolder::Pod { .. });
     if replay::has_life_cycle(&change_set.cluster) {
         replaced.extend(append(change_set, request, by)?);

@@ -1,4 +1,4 @@
-//! Plans certificates of services: decides whether a holder gets one, and its content.
+//! Plans the certificates of applications: decides whether to issue a certificate, and with which content.
 //!
 //! Called twice, like the plans for nodes: before the certificate is signed, and when it is recorded.
 
@@ -19,7 +19,7 @@ use crate::roots::{self, check_company_names};
 use crate::store::{StoreError, View};
 use crate::tokens::{self, ServiceToken, Terms};
 
-/// The decision on the request for a service's certificate.
+/// The decision on the request for an application's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServiceDecision {
     /// A new certificate, to be signed according to this plan.
@@ -38,7 +38,7 @@ pub(crate) enum PlannedService {
     Existing(Box<ServiceCert>),
 }
 
-/// The record that limits a holder's certificates, with the new one counted.
+/// The record that rate-limits the requester, with the new certificate counted.
 pub(crate) enum Counted {
     Account(Box<ServiceAccount>),
     Worker(DayCount),
@@ -48,7 +48,7 @@ pub(crate) enum Counted {
 /// The period for which the records of an account are counted.
 const DAY: Lifetime = Lifetime::from_days(1);
 
-/// Plans the certificate of a service at `at`.
+/// Plans the certificate of an application at `at`.
 ///
 /// An account gets a certificate for names that its token permits, and that are validated or need no validation. An
 /// order yields one certificate: if the response was lost, the same request gets that certificate again.
@@ -160,7 +160,7 @@ fn check_addresses(view: &dyn View, holder: &ServiceHolder) -> Result<(), Abort>
     Ok(())
 }
 
-/// Returns the e-mail addresses of a request, if the company's CA permits them.
+/// Returns the e-mail addresses of a request, if the name constraints of the external CA permit them.
 fn emails(view: &dyn View, at: UnixTime, request: &ServiceRequest) -> Result<Vec<AltName>, Abort> {
     let mut names = Vec::new();
     for email in request.holder.emails() {
@@ -172,7 +172,7 @@ fn emails(view: &dyn View, at: UnixTime, request: &ServiceRequest) -> Result<Vec
     Ok(names)
 }
 
-/// Returns the validity period: the `usual` one, or that which the request names, up to the `longest`.
+/// Returns the validity period: the `usual` lifetime, or the requested expiry up to the `longest` lifetime.
 fn validity(
     request: &ServiceRequest,
     planned_at: UnixTime,
@@ -197,7 +197,7 @@ fn validity(
     Ok(validity)
 }
 
-/// Returns the longest lifetime of a service's certificate.
+/// Returns the longest lifetime of an application's certificate.
 pub fn service_lifetime(cluster: &ClusterState, terms: &Terms, profile: ServiceProfile) -> Lifetime {
     let leaf_lifetime = terms.leaf_lifetime.unwrap_or(cluster.settings.leaf_lifetime);
     match profile {
@@ -206,11 +206,11 @@ pub fn service_lifetime(cluster: &ClusterState, terms: &Terms, profile: ServiceP
     }
 }
 
-/// Uses the first DNS name that fits into a common name, because some programs show only that. IP addresses are
+/// Uses the first DNS name that fits into a common name, because some applications show only that. IP addresses are
 /// skipped, because certbot reads every common name as a DNS name. Earlier versions take the first name of either kind.
 ///
-/// An operator chooses the subject. A workload has none: a program that reads the common name would take it for a
-/// host or a user.
+/// An operator chooses the subject of a manually issued certificate. A workload's subject is empty, because an application
+/// would mistake its common name for a host or a user.
 fn subject(cluster: &ClusterState, request: &ServiceRequest) -> Result<Subject, Refusal> {
     let names = match &request.holder {
         ServiceHolder::Manual { subject, .. } => {
@@ -228,7 +228,7 @@ fn subject(cluster: &ClusterState, request: &ServiceRequest) -> Result<Subject, 
     Ok(subject.unwrap_or_else(Subject::empty))
 }
 
-/// Reads an ACME account and its token. Refuses one that has ended or is suspended.
+/// Reads an ACME account and its token. Refuses if the account is deactivated or suspended, or the token is revoked.
 pub fn open_service_account(
     view: &dyn View,
     id: &AccountId,
@@ -236,7 +236,7 @@ pub fn open_service_account(
     separate_refusal(open_account(view, id))
 }
 
-/// Reads an account and its token. Refuses one that has ended or is suspended.
+/// Reads an account and its token. Refuses if the account is deactivated or suspended, or the token is revoked.
 pub(super) fn open_account(view: &dyn View, id: &AccountId) -> Result<(ServiceAccount, ServiceToken), Abort> {
     let found = existing_account(view, id)?;
     check_approved(view, &initialised_cluster(view)?)?;
@@ -246,7 +246,7 @@ pub(super) fn open_account(view: &dyn View, id: &AccountId) -> Result<(ServiceAc
     }
 }
 
-/// Reads an account and its token. Refuses one that has ended.
+/// Reads an account and its token. Refuses if the account is deactivated or the token is revoked.
 pub fn existing_account(view: &dyn View, id: &AccountId) -> Result<(ServiceAccount, ServiceToken), Abort> {
     let unknown = || ServiceRefusal::UnknownAccount { account: *id };
     let account = service_account(view, id)?.ok_or_else(unknown)?;
@@ -257,7 +257,7 @@ pub fn existing_account(view: &dyn View, id: &AccountId) -> Result<(ServiceAccou
     }
 }
 
-/// Counts a new record against the account's daily limit. Refuses it above that limit.
+/// Counts a new record against the account's daily limit. Refuses if the limit is reached.
 pub(super) fn charge(account: ServiceAccount, at: UnixTime) -> Result<ServiceAccount, ServiceRefusal> {
     let again_at = account.day_from.plus(DAY);
     if at >= again_at {

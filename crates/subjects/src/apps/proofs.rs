@@ -46,7 +46,7 @@ impl ProofOutcome {
     }
 }
 
-/// Older failures are forgotten: the owner has read them, or has given up.
+/// Older failures are deleted: the account's owner has read them, or has given up.
 const FAILURES_KEPT: Lifetime = Lifetime::from_hours(1);
 
 /// The number of expired outcomes that each new outcome deletes. More than one, so that their number shrinks.
@@ -94,7 +94,7 @@ pub fn record_authorization(
     match outcome {
         AuthorizationOutcome::Proven { .. } => change_set.put(proven_by, id),
         AuthorizationOutcome::Failed { .. } => {}
-        // This ends the name's validation, and the authorization that it came from.
+        // A deactivation ends the name's validation, and also deactivates the authorization that validated the name.
         AuthorizationOutcome::Deactivated => {
             if let Some(origin) = super::proven_by(change_set.view, &id.account, &id.name)? {
                 change_set.put(AUTHORIZATIONS.at(&origin), outcome);

@@ -13,12 +13,12 @@ use crate::store::{StoreError, View};
 use crate::tables::{Cursor, Page, page, page_of};
 use crate::tokens::SERVICE_TOKENS;
 
-/// A filter for certificates of services. The default selects all.
+/// A filter for certificates of applications. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceCertFilter {
     /// Only certificates that are neither revoked nor expired at this time.
     pub live_at: Option<UnixTime>,
-    /// Only certificates that no other one has replaced.
+    /// Only certificates that have not been replaced.
     pub newest: bool,
     /// Only revoked certificates.
     pub revoked: bool,
@@ -37,12 +37,12 @@ impl ServiceCertFilter {
     }
 }
 
-/// Returns the ACME account with this id, even if it has ended.
+/// Returns the ACME account with this id, even if it was deactivated.
 pub fn service_account(view: &dyn View, id: &AccountId) -> Result<Option<ServiceAccount>, StoreError> {
     ACCOUNTS.at(id).get(view)
 }
 
-/// Returns the ACME account with this key, even if it has ended.
+/// Returns the ACME account with this key, even if it was deactivated.
 pub fn service_account_by_key(view: &dyn View, key_hash: &Sha256) -> Result<Option<AccountId>, StoreError> {
     ACCOUNTS_BY_KEY.at(key_hash).get(view)
 }
@@ -87,7 +87,7 @@ pub fn service_successor(view: &dyn View, id: &CertId) -> Result<Option<ServiceC
     }
 }
 
-/// Returns the certificate of a service with this issuer and serial.
+/// Returns the application certificate with this issuer and serial.
 pub fn service_cert(view: &dyn View, id: &CertId) -> Result<Option<ServiceCert>, StoreError> {
     SERVICE_CERTS.at(id).get(view)
 }
@@ -104,7 +104,7 @@ pub fn service_cert_of_order(
     }
 }
 
-/// Returns the certificate that the one for `request` would replace.
+/// Returns the certificate that `request` would replace: the last of its series.
 pub(super) fn last_of_series(
     view: &dyn View,
     request: &ServiceRequest,
@@ -113,8 +113,8 @@ pub(super) fn last_of_series(
     SERIES.at(series).get(view)?.map_or(Ok(None), |last| service_cert(view, &last))
 }
 
-/// Returns the row key of a series. An entry of a worker has one series, even if its names or its key type
-/// change.
+/// Returns the row key of a series. An entry in a worker's configuration stays in one series, even if its SANs or its key
+/// type change.
 pub fn series_key(holder: &ServiceHolder, names: &[San], key_type: KeyType) -> Sha256 {
     let of = |text: String| Sha256::of(text.as_bytes());
     let holder = match holder {
@@ -149,8 +149,8 @@ pub(super) fn is_revoked_service_key(view: &dyn View, key_hash: &Sha256) -> Resu
     REVOKED_SERVICE_KEYS.at(key_hash).exists(view)
 }
 
-/// Returns the newest certificate with this name, or those whose serial is or matches `name`, at most
-/// `limit`.
+/// Returns the newest certificate with the name `name`. Otherwise returns up to `limit` certificates whose serial matches
+/// `name` in full or in part.
 pub fn find_service_certs(view: &dyn View, name: &str, limit: usize) -> Result<Vec<ServiceCert>, StoreError> {
     for name in name.parse::<San>().iter().map(San::to_string).chain([name.to_owned()]) {
         if let Some(id) = SERVICE_NAMES.at(&name).get(view)? {
@@ -184,8 +184,8 @@ pub fn find_service_certs(view: &dyn View, name: &str, limit: usize) -> Result<V
     Ok(found)
 }
 
-/// Returns all certificates with this name that are neither revoked nor expired at `now`. The case of a common name
-/// counts, because programs take `Ann` and `ann` for different users.
+/// Returns all certificates with this name that are neither revoked nor expired at `now`. Common names are case-sensitive,
+/// because applications treat `Ann` and `ann` as different users.
 pub fn service_certs_called(
     view: &dyn View,
     name: &str,
@@ -199,12 +199,12 @@ pub fn service_certs_called(
     let mut all = if is_known { live_service_certs(view, now)? } else { Vec::new() };
     all.retain(|cert| {
         san.as_ref().is_some_and(|san| cert.names.contains(san))
-            || cert.holder.own_name().is_some_and(|own| own == name)
+            || cert.holder.own_name().is_some_and(|candidate| candidate == name)
     });
     Ok(all)
 }
 
-/// Returns the valid certificates that have this e-mail address, in any case, as a SAN or as their common name.
+/// Returns the valid certificates that have this e-mail address as a SAN or as their common name, ignoring case.
 pub fn service_certs_with_address(
     view: &dyn View,
     address: &str,
@@ -228,8 +228,8 @@ pub fn has_successor(view: &dyn View, cert: &ServiceCert) -> Result<bool, StoreE
     Ok(false)
 }
 
-/// Lists certificates of services by expiry, earliest first. A page reads a limited number of rows, so one with a
-/// cursor may be short.
+/// Lists certificates of applications by expiry, earliest first. A page reads a limited number of rows, so it may be short
+/// even if more pages follow.
 pub fn service_certs(
     view: &dyn View,
     filter: &ServiceCertFilter,
@@ -242,7 +242,7 @@ pub fn service_certs(
     })
 }
 
-/// Returns true if the cluster has ever made a token for services, or a certificate for one.
+/// Returns true if the cluster has ever created EAB credentials or issued an application's certificate.
 pub fn serves_services(view: &dyn View) -> Result<bool, StoreError> {
     Ok(!SERVICE_TOKENS.span().is_empty(view)? || !SERVICE_CERTS.span().is_empty(view)?)
 }
@@ -252,7 +252,7 @@ pub fn suspended_since(view: &dyn View, account: &AccountId) -> Result<Option<Un
     Ok(SUSPENDED_ACCOUNTS.at(account).get(view)?.map(|since| since.at))
 }
 
-/// Returns the accounts that were suspended and not confirmed, also those that have ended since.
+/// Returns the accounts that were suspended and not confirmed, including those that were deactivated since.
 pub fn suspended_accounts(view: &dyn View) -> Result<Vec<AccountId>, StoreError> {
     let mut accounts = Vec::new();
     for row in SUSPENDED_ACCOUNTS.span().keys(view) {
@@ -261,7 +261,7 @@ pub fn suspended_accounts(view: &dyn View) -> Result<Vec<AccountId>, StoreError>
     Ok(accounts)
 }
 
-/// Returns the service certificates that are neither revoked nor expired at `now`.
+/// Returns the application certificates that are neither revoked nor expired at `now`.
 pub fn live_service_certs(view: &dyn View, now: UnixTime) -> Result<Vec<ServiceCert>, StoreError> {
     let mut live = Vec::new();
     for row in SERVICE_CERTS_BY_EXPIRY.span().since(now).keys(view) {

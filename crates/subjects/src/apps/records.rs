@@ -1,4 +1,4 @@
-//! The records of ACME accounts, of workload rules, and of the certificates that are not those of nodes.
+//! The records of ACME accounts, their validations, and the certificates of applications.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use certus_pki::{CertId, NodeId, PublicKey, Reason, San, Sha256, SpiffeId, Token
 
 use crate::format::{Malformed, Persist, Reader, Times, Writer};
 
-/// The id of an ACME account: the token that admitted it, and its number among the accounts of that token.
+/// The id of an ACME account: the token (EAB credentials) that created it, and its number among that token's accounts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Persist)]
 #[record(kind = 0x40)]
 pub struct AccountId {
@@ -59,7 +59,7 @@ impl Persist for OrderId {
 #[record(kind = 0x42, events(created_at, deactivated_at, day_from))]
 pub struct ServiceAccount {
     pub id: AccountId,
-    /// The key that signs its requests.
+    /// The key that signs the account's requests.
     pub public_key: PublicKey,
     /// The account's contact URLs.
     pub contacts: Vec<String>,
@@ -67,7 +67,7 @@ pub struct ServiceAccount {
     pub deactivated_at: Option<UnixTime>,
     /// The start of the day for [`day_count`](ServiceAccount::day_count).
     pub day_from: UnixTime,
-    /// The number of validations and certificates that were recorded for it in this day.
+    /// The number of validations and certificates that were recorded for the account in this day.
     pub day_count: u32,
 }
 
@@ -87,7 +87,7 @@ pub struct NameProof {
 /// A failed validation.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct FailedProof {
-    /// The order for which it was made.
+    /// The order for which the validation was attempted.
     pub order: OrderId,
     /// The time.
     pub at: UnixTime,
@@ -101,7 +101,7 @@ impl Times for FailedProof {
     }
 }
 
-/// A certificate profile that a service can order.
+/// A certificate profile that an application can request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Persist)]
 pub enum ServiceProfile {
     /// For a server.
@@ -131,10 +131,10 @@ impl ServiceProfile {
     }
 }
 
-/// The holder of a service's certificate.
+/// The owner of a certificate that is not a node certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServiceHolder {
-    /// An ACME account, which ordered it.
+    /// The ACME account that ordered the certificate.
     Account {
         account: AccountId,
         /// The order.
@@ -142,28 +142,28 @@ pub enum ServiceHolder {
     },
     /// A manager, for its own port.
     Manager(SpiffeId),
-    /// A pod of Kubernetes, for which kubelet requested it.
+    /// A Kubernetes pod, for which kubelet requested the certificate.
     Pod {
         /// The pod, as `NAMESPACE/NAME`.
         pod: String,
         /// The pod's service account, in the same form.
         service_account: String,
     },
-    /// A program on the machine of a worker, which keeps its files.
+    /// An application on a worker's machine. The worker maintains its certificate files.
     Program {
         node: SpiffeId,
         /// The worker's name for the entry: its directory.
         entry: String,
     },
-    /// A workload on the machine of a worker, which serves it the Workload API.
+    /// A workload on a worker's machine. The worker serves the Workload API to it.
     Workload {
         node: SpiffeId,
         /// The last part of the workload's SPIFFE ID.
         workload: NodeId,
     },
-    /// A program whose certificate a person installs and renews.
+    /// An application with a manually issued certificate, which a person installs and renews.
     Manual {
-        /// The operator who requested it.
+        /// The operator who requested the certificate.
         operator: SpiffeId,
         /// The certificate's subject as DER.
         subject: Vec<u8>,
@@ -238,7 +238,7 @@ impl ServiceHolder {
         }
     }
 
-    /// Returns the name of a holder that its DNS names and addresses do not tell: `workload/NAME`, or the
+    /// Returns the owner's name that is not among its DNS names and IP addresses: `workload/NAME`, or the
     /// common name that an operator chose.
     pub fn own_name(&self) -> Option<String> {
         match self {
@@ -264,7 +264,7 @@ impl ServiceHolder {
         self.emails().iter().chain(&common_name).map(|address| address.to_lowercase()).collect()
     }
 
-    /// Returns true if both certificates have the same holder, whatever their orders.
+    /// Returns true if both values name the same owner, ignoring ACME order ids.
     pub fn is_same(&self, other: &ServiceHolder) -> bool {
         match (self, other) {
             (ServiceHolder::Manager(one), ServiceHolder::Manager(other)) => one == other,
@@ -272,7 +272,7 @@ impl ServiceHolder {
                 ServiceHolder::Pod { .. } | ServiceHolder::Program { .. } | ServiceHolder::Workload { .. },
                 _,
             ) => self == other,
-            // Any operator may renew it.
+            // Any operator may renew a manually issued certificate.
             (ServiceHolder::Manual { subject, .. }, ServiceHolder::Manual { subject: other, .. }) => {
                 subject == other
             }
@@ -281,7 +281,7 @@ impl ServiceHolder {
     }
 }
 
-/// A certificate of a service.
+/// A certificate of an application.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x45, events(issued_at, renewal_requested_at, revoked), fixed(not_after, renew_by))]
 pub struct ServiceCert {
@@ -297,7 +297,7 @@ pub struct ServiceCert {
     pub not_after: UnixTime,
     /// The SHA-256 of the key's SubjectPublicKeyInfo.
     pub key_hash: Sha256,
-    /// The latest time at which it should be renewed.
+    /// The latest time at which the certificate should be renewed.
     pub renew_by: UnixTime,
     /// The time at which an operator requested its renewal.
     pub renewal_requested_at: Option<UnixTime>,
@@ -315,8 +315,8 @@ impl ServiceCert {
         self.names.iter().map(San::to_string).chain(own).chain(emails)
     }
 
-    /// Returns the time from which the certificate is overdue. The stored `renew_by` of a short certificate by hand is
-    /// before its issuance.
+    /// Returns the time from which the renewal is overdue. A manually issued certificate does not use the stored `renew_by`,
+    /// which is before the issuance if the lifetime is short.
     pub fn due_at(&self) -> UnixTime {
         match self.holder {
             ServiceHolder::Manual { .. } => {
@@ -337,7 +337,7 @@ impl ServiceCert {
     }
 }
 
-/// The request for a service's certificate.
+/// The request for an application's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct ServiceRequest {
     pub holder: ServiceHolder,

@@ -1,4 +1,4 @@
-//! Decides whether a worker or an operator gets a certificate for another program, and for how long at most.
+//! Decides whether a worker or an operator gets a certificate for an application, and limits its lifetime.
 
 use certus_pki::alt_name::is_for;
 use certus_pki::defaults::{MANUAL_LIFETIME_MAX, WORKLOAD_LIFETIME};
@@ -18,7 +18,7 @@ use crate::store::View;
 use crate::suspensions::Permit;
 use crate::tokens::{self, SERVICE_TOKENS, Terms};
 
-/// Checks the request of a worker. Returns the terms that the certificate gets: those of the worker.
+/// Checks the request of a worker. Returns the certificate's terms, which derive from the worker's own.
 pub(super) fn check_worker(
     view: &dyn View,
     cluster: &ClusterState,
@@ -41,7 +41,7 @@ pub(super) fn check_worker(
     }
     match &request.holder {
         ServiceHolder::Workload { workload, .. } => {
-            // Nodes accept it, and would take it for the worker that has the name.
+            // Nodes accept a workload's certificate, so with a SAN they would mistake it for the worker that has that SAN.
             if !request.names.is_empty() {
                 return Err(
                     Refusal::out_of_bounds("number of a workload's SANs", "0", request.names.len()).into()
@@ -71,8 +71,8 @@ pub(super) fn check_worker(
     Ok(Terms { leaf_lifetime: Some(lifetime), ..Terms::default() })
 }
 
-/// Refuses a name or a workload that an operator has taken from the worker. The worker's own certificate has such a
-/// name until its renewal.
+/// Refuses a SAN or a workload that an operator has removed from the worker. The worker's own certificate keeps a removed
+/// SAN until its renewal.
 fn check_not_withdrawn(view: &dyn View, worker: &NodeRecord, request: &ServiceRequest) -> Result<(), Abort> {
     let node = worker.identity.id.clone();
     let last = last_of_series(view, request)?.filter(|last| last.issued_at >= worker.admitted_at);
@@ -92,7 +92,7 @@ fn check_not_withdrawn(view: &dyn View, worker: &NodeRecord, request: &ServiceRe
     }
 }
 
-/// Counts a new certificate against the limits of `worker`. Refuses it above them (I6).
+/// Counts a new certificate against the limits of `worker`. Refuses if a limit is reached (I6).
 pub(super) fn charge_worker(view: &dyn View, worker: &SpiffeId, at: UnixTime) -> Result<DayCount, Abort> {
     let too_many = |again_at| ServiceRefusal::TooManyDependents { node: worker.id.clone(), again_at };
     let live = dependent_ids(view, worker, at)?;
@@ -109,8 +109,8 @@ pub(super) fn charge_worker(view: &dyn View, worker: &SpiffeId, at: UnixTime) ->
 
 /// Checks the request of an operator. Returns the longest lifetime that the certificate may have.
 ///
-/// An admin may choose anything. The grant `operate` gives what a token for services would give: its names, no
-/// other subject, and the cluster's lifetime.
+/// An admin may choose anything. The permission level `operate` allows only what existing EAB credentials allow: their
+/// SANs, no other subject, and the cluster's lifetime.
 pub(super) fn check_operator(
     view: &dyn View,
     cluster: &ClusterState,
@@ -155,17 +155,17 @@ fn check_below_admin(
         let why = format!("a lifetime above the cluster's {of_cluster} requires the permission level admin");
         return Err(Refusal::NotPermitted { by: operator.clone(), why }.into());
     }
-    // No token permits an e-mail address.
+    // EAB credentials never permit an e-mail address.
     if let Some(email) = request.holder.emails().first() {
         return Err(ServiceRefusal::NameNeedsAdmin { name: email.clone() }.into());
     }
     let mut unpermitted: Vec<San> = request.names.clone();
-    // Programs take users and groups from the subject, so it may be one permitted name at most.
+    // Applications read users and groups from the subject, so the subject may contain at most one permitted name.
     if !subject.is_empty() {
         let is_whole = |name: &String| {
             Subject::common_name(name).is_ok_and(|alone| alone.to_string() == subject.to_string())
         };
-        // For PostgreSQL, `APP` is another user than `app`.
+        // PostgreSQL treats `APP` and `app` as different users.
         let is_user = request.profile != ServiceProfile::Server && replay::has(view, Feature::GrantedNames)?;
         let name = subject.first_common_name().filter(is_whole);
         let name =

@@ -1,4 +1,4 @@
-//! Revokes the certificates of applications, and suspends the accounts and rules that give them.
+//! Revokes the certificates of applications, and suspends ACME accounts and workload rules.
 
 use certus_pki::alt_name::is_for;
 use certus_pki::{CertId, Feature, Reason, Revocation, San, Sha256, SpiffeId};
@@ -13,7 +13,7 @@ use crate::journal::{self, CertOrigin, Receipt};
 use crate::nodes::NodeRecord;
 use crate::suspensions::{self, Credential, Permit};
 
-/// Revokes the certificates that a worker requested for programs and workloads.
+/// Revokes the certificates that a worker requested for applications and workloads.
 pub fn revoke_dependents(
     change_set: &mut ChangeSet<'_>,
     worker: &SpiffeId,
@@ -25,7 +25,7 @@ pub fn revoke_dependents(
     journal::revoke_by_receipt(change_set, Some(worker), reason, |receipt| !receipt.origin.is_own()).map(drop)
 }
 
-/// Revokes the certificates of a worker's programs that have a name outside `names`, the worker's names from now on.
+/// Revokes the certificates of a worker's applications that have a SAN outside `names`, the worker's new SANs.
 pub(crate) fn revoke_lost_names(
     change_set: &mut ChangeSet<'_>,
     worker: &NodeRecord,
@@ -44,10 +44,10 @@ pub(crate) fn revoke_lost_names(
         .map(drop)
 }
 
-/// Revokes a certificate whose holder is not a node.
+/// Revokes a certificate whose owner is not a node.
 pub fn revoke_cert(change_set: &mut ChangeSet<'_>, record: ServiceCert, reason: Reason) {
     let cert = record.cert;
-    // One command can reach a worker's certificate for a program both by the worker and by its key.
+    // One command can select an application's certificate twice: by its worker and by its key.
     if record.holder.parent().is_some() && !change_set.revoked_dependents.insert(cert) {
         return;
     }
@@ -60,8 +60,8 @@ pub fn revoke_cert(change_set: &mut ChangeSet<'_>, record: ServiceCert, reason: 
     change_set.put_revocation(Revocation { cert, at, reason, not_after });
 }
 
-/// Revokes all service certificates for `keys` if `reason` is `keyCompromise`. Those in `revoked` are revoked
-/// already.
+/// Revokes all application certificates for `keys` if `reason` is `keyCompromise`. Skips the certificates in `revoked`,
+/// which are already revoked.
 pub fn revoke_stolen_keys(
     change_set: &mut ChangeSet<'_>,
     keys: &[Sha256],
@@ -99,7 +99,7 @@ pub fn suspend_accounts(
     Ok(())
 }
 
-/// Suspends the rules for workloads that match.
+/// Suspends the workload rules that match.
 pub fn suspend_workload_rules(
     change_set: &mut ChangeSet<'_>,
     matches: impl Fn(&WorkloadRule) -> bool,

@@ -24,7 +24,7 @@ rows! {
     /// Ordered by the expiry of their order.
     AUTHORIZATIONS[AuthorizationId]: AuthorizationOutcome = "authorization/";
     PROOFS[AccountId, San]: NameProof = "service proof/";
-    /// The authorization in which an account last proved a name.
+    /// The authorization in which an account last validated a name.
     PROVEN_BY[AccountId, San]: AuthorizationId = "proven by/";
     ORDERS[AccountId, OrderId]: CertId = "service order/";
     WORKLOAD_RULES[RuleId]: WorkloadRule = "workload rule/";
@@ -34,7 +34,7 @@ rows! {
     SERVICE_NAMES[String]: CertId = "service name/";
     /// The last certificate of each series.
     SERIES[Sha256]: CertId = "service series/";
-    /// The certificate whose order has named another in `replaces`.
+    /// By certificate: the successor whose order named that certificate in `replaces`.
     SUCCESSORS[CertId]: CertId = "service successor/";
     CHAIN_ROOTS[CertId]: ChainRoot = "chain root/";
     /// The keys that were reported as compromised.

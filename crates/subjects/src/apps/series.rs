@@ -1,4 +1,4 @@
-//! Finds the certificate that a new one replaces. A series has one holder, one set of names and one type of key: a
+//! Finds the certificate that a new certificate replaces. A series has one owner, one set of SANs and one key type: a
 //! server may have an RSA and an ECDSA certificate, and several hosts may have the same name.
 
 use certus_pki::{CertId, Feature};
@@ -10,7 +10,7 @@ use crate::cluster::replay;
 use crate::decision::{Abort, ChangeSet};
 use crate::tokens;
 
-/// Makes `cert` the last of its series, and returns the one before.
+/// Makes `cert` the last of its series, and returns the previous certificate.
 pub(super) fn append(
     change_set: &mut ChangeSet<'_>,
     request: &ServiceRequest,
@@ -21,8 +21,8 @@ pub(super) fn append(
     Ok(last_of_series(change_set.view, request)?)
 }
 
-/// Makes `cert` the last of its token's series, if that token has a secret URL. Many of its clients create an account at
-/// each run, so returns the certificate before if the account has none of its own to renew.
+/// Makes `cert` the last of its token's series, if that token has a secret URL. Many clients of such a URL create an account
+/// at each run, so this returns the token's previous certificate if the account has no certificate to renew.
 pub(super) fn append_to_token(
     change_set: &mut ChangeSet<'_>,
     request: &ServiceRequest,

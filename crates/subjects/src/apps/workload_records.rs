@@ -1,4 +1,4 @@
-//! The persisted rules that say on which workers a workload may run.
+//! The records of workload rules, which say on which workers a workload may run, and of a worker's daily request count.
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ impl RuleId {
 pub struct WorkloadRule {
     /// The last part of the workload's SPIFFE ID.
     pub workload: NodeId,
-    /// The id of a worker, or the beginning of ids followed by `*`.
+    /// The id of a worker, or an id prefix followed by `*`.
     pub nodes: String,
     /// The operator who created or last confirmed the rule.
     pub by: SpiffeId,
@@ -63,7 +63,7 @@ impl fmt::Display for WorkloadRule {
     }
 }
 
-/// The number of certificates that a worker has requested for others in one day.
+/// The number of certificates that a worker has requested for applications and workloads in one day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x49, events(from))]
 pub struct DayCount {

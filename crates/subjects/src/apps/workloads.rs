@@ -71,7 +71,7 @@ pub fn forbid_workload(
     require_grant(change_set.view, by, Grant::Operate)?;
     let rules = workload_rules(change_set.view, Some(workload))?;
     let known: Vec<String> = rules.iter().map(|rule| rule.nodes.clone()).collect();
-    // A restore may have lost the rule, and its certificates are still in use.
+    // A restore may have lost the rule while its certificates are still in use.
     let lost = journal::receipts_called(change_set.view, &format!("workload/{workload}"), change_set.at)?;
     if known.is_empty() && lost.is_empty() || nodes.iter().any(|nodes| !known.contains(nodes)) {
         return Err(ServiceRefusal::UnknownRule { workload: workload.clone(), known }.into());

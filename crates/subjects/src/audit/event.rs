@@ -25,9 +25,9 @@ pub struct AuditRecord {
     pub by: Option<SpiffeId>,
     /// The change or the attempt.
     pub event: Event,
-    /// The error code if it was refused.
+    /// The error code if the request was refused.
     pub refused: Option<ErrorCode>,
-    /// The address from which it was requested; `None` if a manager acted by itself, and in records of older
+    /// The source address of the request; `None` if a manager acted by itself, and in records of older
     /// versions.
     pub from: Option<IpAddr>,
 }
@@ -42,7 +42,7 @@ pub enum Event {
     TokenCreated {
         token: TokenId,
         role: Role,
-        /// The only id that the token admits.
+        /// The only id that the token enrols.
         id: Option<NodeId>,
         /// The grant of its clients.
         grant: Grant,
@@ -103,38 +103,38 @@ pub enum Event {
     RootBroughtOnline { root: Sha256 } = 31,
     /// A new root signs.
     RootReplaced {
-        /// The former root's key.
+        /// The previous root's key.
         from: Sha256,
         /// The new root's key.
         to: Sha256,
-        /// True if the former root was compromised, and is no longer trusted.
+        /// True if the previous root was compromised, and is no longer trusted.
         compromised: bool,
     } = 40,
-    /// The former root is no longer trusted.
+    /// The previous root is no longer trusted.
     RootRotationFinished {
         /// The root that signs.
         root: Sha256,
     } = 41,
-    /// The former root signs again.
+    /// The previous root signs again.
     RootRotationUndone {
         /// The root that is no longer trusted.
         root: Sha256,
     } = 42,
-    /// Certificates of a CA outside the cluster are accepted.
+    /// A CA was imported, so its certificates are accepted.
     CaAdopted {
         root: Sha256,
-        /// The number of its certificates on record.
+        /// The number of its certificates in the database.
         certs: u64,
     } = 45,
-    /// The cluster publishes the CRL of an adopted CA.
+    /// The cluster publishes the CRL of an imported CA.
     AdoptedListPublished {
         ca: Sha256,
-        /// True if the cluster has that key.
+        /// True if the cluster has that CA's key.
         has_key: bool,
     } = 44,
-    /// Certificates of the adopted CA are no longer accepted.
+    /// Certificates of the imported CA are no longer accepted.
     AdoptedCaDistrusted {
-        /// The adopted CA's root's key; `None` if there was none.
+        /// The key of the imported CA's root; `None` if there was none.
         root: Option<Sha256>,
     } = 46,
     /// A worker renewed with an expired certificate.
@@ -149,7 +149,7 @@ pub enum Event {
     PolicyChanged { recover_within: Lifetime, forget_after: Option<Lifetime> } = 48,
     /// The cluster's policy was changed, since the feature `safe-defaults`.
     PolicySet(Vec<Setting>) = 55,
-    /// The cluster publishes its revocation lists elsewhere.
+    /// The URL at which the cluster publishes its CRLs was changed.
     PublicUrlChanged {
         /// The address in later certificates; `None` if they have none.
         url: Option<PublicUrl>,
@@ -189,7 +189,7 @@ pub enum Event {
         node: SpiffeId,
         reason: Reason,
     } = 52,
-    /// A change concerning services.
+    /// A change concerning applications or ACME clients.
     Service(ServiceEvent) = 80,
     /// An event that needs the feature `life-cycle`.
     LifeCycle(LifeCycleEvent) = 90,

@@ -22,29 +22,29 @@ pub enum LifeCycleEvent {
         /// The time before.
         from: UnixTime,
     } = 100,
-    /// An admin has ended a step of the checklist.
+    /// An admin has marked a checklist task as done or skipped.
     StepEnded {
         name: String,
-        /// True if it was not done.
+        /// True if the task was skipped.
         is_skipped: bool,
     } = 101,
-    /// A node has returned a withdrawal that a restore had lost.
+    /// A node has reported a journal entry that a restore had lost.
     WithdrawalRecovered { entry: Box<JournalEntry>, reporter: SpiffeId } = 90,
-    /// A node has returned its journal, or receipts.
+    /// A node has reported its journal, or receipts.
     WitnessRecorded {
         node: Option<SpiffeId>,
-        /// The number of its certificates that are not on record.
+        /// The number of the node's certificates that are not in the database.
         receipts: u64,
     } = 91,
     /// A worker has reported withdrawals that are in no journal.
     ReportRecorded {
         node: SpiffeId,
-        /// Their number.
+        /// The number of reported revocations and distrusted issuers.
         withdrawals: u64,
     } = 96,
     /// An admin has ended the suspension after a restore.
     RestoreApproved = 92,
-    /// No majority had confirmed the end of the restored or recovered data.
+    /// No quorum had confirmed the end of the restored or recovered data.
     DataUnconfirmed {
         /// The last revision that was known to be committed.
         after: u64,
@@ -62,28 +62,28 @@ pub enum LifeCycleEvent {
     } = 94,
     /// An admin from before a restore was confirmed.
     AdminConfirmed { node: SpiffeId } = 95,
-    /// A company's certificate for a root was recorded.
+    /// An external CA's certificate for a root was recorded.
     RootSigned { root: Sha256, signer: String, serial: Option<Serial> } = 50,
-    /// The cluster no longer presents a company's certificate.
+    /// The cluster no longer presents an external CA's certificate.
     RootSignatureRemoved = 51,
-    /// A company's signature has expired, or is valid again.
+    /// An external CA's signature has expired, or is valid again.
     SignatureValidityChanged = 54,
     /// A root's key was put into a PKCS#11 token.
     RootPlaced {
         /// The root and the token.
         place: RootPlace,
     } = 52,
-    /// A manager gave the others the key of an issuer for services.
+    /// A manager shared the key of an issuer for applications with the other managers.
     IssuerKeyShared { issuer: Sha256 } = 121,
     /// A manager gave up one of its issuers.
     IssuerAbandoned { issuer: Sha256 } = 53,
-    /// A new root began or ceased to wait for other programs to load its CRL.
+    /// A new root started or stopped waiting for applications to load its CRL.
     RootHeld {
         root: Sha256,
         /// False at the end of the wait.
         is_held: bool,
     } = 70,
-    /// The programs of some workers have followed to a new root.
+    /// The applications of some workers now trust a new root.
     RootFollowed { root: Sha256, workers: u64 } = 71,
     /// An issuer is no longer trusted.
     IssuerEnded {
@@ -103,15 +103,15 @@ pub enum LifeCycleEvent {
         /// Otherwise all accounts that were not changed since this time.
         unchanged_since: Option<UnixTime>,
     } = 3,
-    /// A node was forgotten.
+    /// A node was deleted.
     Forgotten { node: SpiffeId } = 4,
     /// The terms of a token were changed.
     TermsChanged { token: TokenId, terms: Terms, names: Vec<San> } = 5,
-    /// The terms of a token for services were changed, which had or has IP ranges.
+    /// The terms of EAB credentials that had or have IP ranges were changed.
     TermsAndRangesChanged { token: TokenId, terms: Terms, names: Vec<San>, ranges: Vec<IpRange> } = 10,
     /// The cluster's settings were changed.
     SettingsChanged {
-        /// The lifetime of nodes' and services' certificates.
+        /// The lifetime of nodes' and applications' certificates.
         leaf_lifetime: Lifetime,
         /// The lifetime of new issuers.
         issuer_lifetime: Lifetime,
@@ -123,9 +123,9 @@ pub enum LifeCycleEvent {
         /// True for `worker/web-1`, false for `web-1`.
         has_role: bool,
     } = 12,
-    /// Several holders were revoked.
+    /// Several certificate owners were revoked.
     AllRevoked { selection: Selection, reason: Reason, certs: u64 } = 7,
-    /// Several holders were asked to renew.
+    /// Several certificate owners were asked to renew.
     AllAskedToRenew { selection: Selection } = 8,
     /// A certificate from after the restored backup was recorded.
     ChainRecorded {
@@ -136,7 +136,7 @@ pub enum LifeCycleEvent {
         /// The grant, if it is an operator's.
         grant: Grant,
     } = 30,
-    /// A certificate that was not on record was revoked.
+    /// A certificate that was not in the database was revoked.
     ChainRevoked {
         /// The certificate's identity, or its first name.
         subject: String,
@@ -156,21 +156,21 @@ pub enum LifeCycleEvent {
     CallRefused { call: String, why: String } = 20,
     /// An operator refused a request for approval.
     ApprovalRefused { node: SpiffeId, key: Sha256 } = 21,
-    /// A token was created that gives names or replaces a node. [`Event::TokenCreated`](super::Event::TokenCreated) has
-    /// no place for either.
+    /// A token was created that gives SANs or replaces a node. [`Event::TokenCreated`](super::Event::TokenCreated) has
+    /// no field for either.
     TokenCreated {
         token: TokenId,
         role: Role,
-        /// The only id that the token admits.
+        /// The only id that the token enrols.
         id: Option<NodeId>,
         grant: Grant,
-        /// The number of nodes that the token admits.
+        /// The number of nodes that the token enrols.
         uses: u32,
         /// True if the token replaces the node with that id.
         replace: bool,
         names: Vec<San>,
     } = 22,
-    /// The rotation of the root will finish as soon as no certificate needs the former root.
+    /// The rotation of the root will finish as soon as no certificate needs the previous root.
     FinishRequested {
         /// The root that signs.
         root: Sha256,
@@ -180,20 +180,20 @@ pub enum LifeCycleEvent {
         /// False if it was removed.
         is_set: bool,
     } = 11,
-    /// An admission rule was added or replaced.
+    /// A join rule was added or replaced.
     RuleSet { rule: AdmissionRule } = 40,
-    /// An admission rule was removed.
+    /// A join rule was removed.
     RuleRemoved {
         name: NodeId,
-        /// True if the nodes that it had admitted were revoked.
+        /// True if the nodes that the rule had enrolled were revoked.
         revoke: bool,
     } = 41,
-    /// Suspended admission rules admit again.
+    /// Suspended join rules were confirmed.
     RulesConfirmed {
-        /// All that were not set since this time.
+        /// Selects the rules that were not set since this time.
         unchanged_since: UnixTime,
     } = 42,
-    /// A node got a certificate by a rule.
+    /// A node got a certificate through a join rule.
     AdmittedByRule {
         node: SpiffeId,
         /// The rule; `None` for a service account in a manager's options.
@@ -201,7 +201,7 @@ pub enum LifeCycleEvent {
         subject: TokenSubject,
         /// The certificate; `None` if it was refused.
         serial: Option<Serial>,
-        /// True if the node had a certificate by a rule, and renewed it.
+        /// True if the node renewed a certificate that it got through a join rule.
         is_renewal: bool,
     } = 43,
     /// A party was blocked by name.
@@ -211,17 +211,17 @@ pub enum LifeCycleEvent {
         /// The operator's explanation.
         message: String,
     } = 80,
-    /// A block has ended: by a command, or by a join with the requester's token.
+    /// A block was removed: by a command, or by a join with the requester's token.
     BlockEnded { block: Block } = 81,
-    /// The end of a block was refused.
+    /// The removal of a block was refused.
     UnblockRequested { target: BlockTarget } = 84,
-    /// A new token lets a subject take its id by a rule.
+    /// A new join token lets a subject take the token's id through a join rule.
     HandOverAllowed { token: TokenId, subject: TokenSubject } = 44,
     /// A subject has taken an id by such a token. The record names the token's creator.
     HandedOver { node: SpiffeId, subject: TokenSubject } = 45,
-    /// The token of a subject had new e-mail addresses.
+    /// The JWT of a subject had new e-mail addresses.
     AddressesRecorded { subject: TokenSubject, addresses: Vec<String> } = 82,
-    /// A login has shown which user names its client gets.
+    /// A login has shown which user names its OIDC client receives.
     NameSourceRecorded {
         /// The client and the claims.
         source: NameSource,

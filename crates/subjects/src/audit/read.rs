@@ -8,7 +8,7 @@ use crate::format::Document;
 use crate::store::{StoreError, View};
 use crate::tables::{Cursor, Page, page_of};
 
-/// Calls `each` for every change in the audit log, oldest first, with its time as later corrections have left it.
+/// Calls `each` for every change in the audit log, oldest first. Each time is adjusted for later clock corrections.
 ///
 /// The cost grows with the age of the cluster. Only migrations and the response to a compromise may call this; other
 /// decisions read the [`History`](history::History).
@@ -44,7 +44,7 @@ pub fn audit_end(view: &dyn View) -> Result<Option<(u64, Sha256)>, StoreError> {
     Ok(head.map(|head| (head.count, head.hash)))
 }
 
-/// Returns the hash of an audit record, which the next one has as [`AuditRecord::previous`].
+/// Returns the hash of an audit record, which the next record has as [`AuditRecord::previous`].
 pub fn audit_hash(record: &AuditRecord) -> Sha256 {
     Sha256::of(&record.encode())
 }

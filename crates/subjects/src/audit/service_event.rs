@@ -6,11 +6,11 @@ use crate::apps::{AccountId, AuthorizationOutcome, ServiceHolder};
 use crate::format::Persist;
 use crate::tokens::TokenOptions;
 
-/// A change concerning services, or a refused attempt.
+/// A change concerning applications or ACME clients, or a refused attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[repr(u8)]
 pub enum ServiceEvent {
-    /// A token was created.
+    /// EAB credentials were created.
     TokenCreated {
         token: TokenId,
         /// The names that its accounts may have.
@@ -18,7 +18,7 @@ pub enum ServiceEvent {
         /// True if the names need no validation.
         proven: bool,
     } = 1,
-    /// A token was created with options, or without an expiry.
+    /// EAB credentials were created with options, or without an expiry.
     TokenCreatedWith {
         token: TokenId,
         /// The names that its accounts may have, beside its ranges.
@@ -29,14 +29,14 @@ pub enum ServiceEvent {
         /// True if the token does not expire.
         until_revoked: bool,
     } = 13,
-    /// A manager got an issuer for services, or a new certificate for it.
+    /// A manager got an issuer for applications, or a new certificate for that issuer.
     IssuerAdded {
         /// SHA-256 of its certificate.
         fingerprint: Sha256,
     } = 2,
     /// An account was created.
     AccountCreated {
-        /// The token that admitted it.
+        /// The token with which the account was created.
         token: TokenId,
         /// The account's id; `None` if it was refused.
         account: Option<AccountId>,
@@ -56,13 +56,13 @@ pub enum ServiceEvent {
     AuthorizationDecided { account: AccountId, name: San, outcome: AuthorizationOutcome } = 10,
     /// A certificate was issued.
     CertIssued {
-        /// The certificate's holder.
+        /// The certificate's owner.
         holder: ServiceHolder,
         name: Option<San>,
         /// The certificate; `None` if it was refused.
         cert: Option<CertId>,
     } = 7,
-    /// The holder of a certificate is asked to renew it.
+    /// The owner of a certificate is asked to renew it.
     RenewalRequested { cert: CertId } = 8,
     /// A certificate was revoked over ACME.
     CertRevoked {

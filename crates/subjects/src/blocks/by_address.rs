@@ -18,17 +18,17 @@ use crate::rules::{
 use crate::store::{StoreError, View};
 use crate::tokens::open_tokens;
 
-/// Returns the e-mail addresses that the tokens of `subject` have had, the newest first.
+/// Returns the e-mail addresses seen in the JWTs of `subject`, the newest first.
 pub fn addresses(view: &dyn View, subject: &TokenSubject) -> Result<Vec<String>, StoreError> {
     Ok(ADDRESSES.at(subject).get(view)?.map_or_else(Vec::new, |known| known.all))
 }
 
-/// Returns the claims that the blocks of addresses require of each login.
+/// Returns the claims that address blocks require of each login.
 pub fn required_claims(view: &dyn View) -> Result<AddressClaims, StoreError> {
     Ok(address_blocks(view)?.iter().map(|block| block.required).collect())
 }
 
-/// Returns the blocked addresses that no token has had.
+/// Returns the blocked addresses that were never seen in a JWT.
 pub fn unmatched_addresses(view: &dyn View) -> Result<BTreeSet<String>, StoreError> {
     let unused = address_blocks(view)?.into_iter().filter(|block| block.subjects.is_empty());
     let mut left = BTreeSet::from_iter(unused.map(|block| block.target.to_string()));
@@ -47,11 +47,11 @@ pub(super) fn address_blocks(view: &dyn View) -> Result<Vec<Block>, StoreError> 
     BLOCKS.under(BlockTarget::address("")).all(view)
 }
 
-/// Returns a rule whose people would probably all be refused, if a block of `address` required every claim.
+/// Returns a join rule whose users would probably all be refused if a block of `address` required every claim.
 ///
-/// People choose what their logins show. So this is a reason to ask the operator, and never one to require less.
+/// Users control which claims their logins show. So the result only justifies asking the operator, never requiring less.
 pub fn rule_without_complete_logins(view: &dyn View, address: &str) -> Result<Option<NodeId>, StoreError> {
-    // The rules of one client share their scopes, and managers ask UserInfo unless the keys are fixed.
+    // The rules of one OIDC client share their scopes. Managers query UserInfo unless the rule has fixed keys.
     let client_of =
         |rule: &AdmissionRule| (rule.issuer.as_str().to_owned(), rule.audience.clone(), rule.keys.is_some());
     let history = History::of(view)?;
@@ -67,7 +67,7 @@ pub fn rule_without_complete_logins(view: &dyn View, address: &str) -> Result<Op
     let (records, sources) = (admission_rules(view)?, name_sources(view)?);
     for RuleRecord { rule, .. } in &records {
         let Some(Login { scopes, .. }) = &rule.login else { continue };
-        let asks = |scope: &str| scopes.is_empty() || scopes.iter().any(|own| own == scope);
+        let asks = |scope: &str| scopes.is_empty() || scopes.iter().any(|candidate| candidate == scope);
         let Some(client) = sources.client_of(rule) else { continue };
         let lacks_proof = sources.missed_by(rule).next().is_some();
         let mut is_doubtful = lacks_proof || rule.keys.is_some() || !asks("email") || !asks("profile");
@@ -88,7 +88,7 @@ pub fn rule_without_complete_logins(view: &dyn View, address: &str) -> Result<Op
     Ok(None)
 }
 
-/// Returns the claims in which logins have had `address`.
+/// Returns the claims that have contained `address` in any login.
 pub fn claims_with_address(view: &dyn View, address: &str) -> Result<AddressClaims, StoreError> {
     Ok(ADDRESS_CLAIMS.at(Sha256::of(address.as_bytes())).get(view)?.unwrap_or(AddressClaims::NONE))
 }
@@ -100,29 +100,29 @@ pub fn may_have_address(view: &dyn View, subject: &TokenSubject, block: &Block) 
     Ok(!always_shown.covers(block.required) || addresses(view, subject)?.contains(address))
 }
 
-/// Returns the claims that any login of `subject` has lacked. She may have had another address there at that time.
+/// Returns the claims that any login of `subject` has lacked. Such a claim may have contained another address at that time.
 pub(super) fn ever_withheld(view: &dyn View, subject: &TokenSubject) -> Result<AddressClaims, StoreError> {
     Ok(EVER_WITHHELD.at(subject).get(view)?.unwrap_or(AddressClaims::NONE))
 }
 
-/// Returns the claims that the last login of `subject` has shown; `None` if no login is on record.
+/// Returns the claims that the last login of `subject` has shown; `None` if no login is recorded.
 pub fn last_shown(view: &dyn View, subject: &TokenSubject) -> Result<Option<AddressClaims>, StoreError> {
     LAST_LOGINS.at(subject).get(view)
 }
 
-/// The join tokens of a person outlast her login.
+/// Returns true if `person` has a valid certificate, or has created a token that is still usable: tokens outlast a login.
 fn has_access(view: &dyn View, person: &SpiffeId, now: UnixTime) -> Result<bool, StoreError> {
     Ok(!live_certs(view, person, now)?.is_empty()
         || open_tokens(view, now)?.iter().any(|token| token.by() == person))
 }
 
-/// Returns the subjects whose tokens have had `address`.
+/// Returns the subjects whose JWTs have contained `address`.
 pub fn subjects_with(view: &dyn View, address: &str) -> Result<Vec<TokenSubject>, StoreError> {
-    let known = ADDRESSES.span().filter(view, |known| known.all.iter().any(|own| own == address))?;
+    let known = ADDRESSES.span().filter(view, |known| known.all.iter().any(|candidate| candidate == address))?;
     let mut subjects = Vec::from_iter(known.into_iter().map(|known| known.subject));
-    // Earlier versions recorded no addresses, but most ids of people are made from one.
+    // Earlier versions recorded no addresses, but most ids of people are derived from an address.
     let history = History::of(view)?;
-    // Old log entries have looked at workers too.
+    // Log entries from before `safe-defaults` also searched workers.
     let role = uses(view, Feature::SafeDefaults)?.then_some(Role::Client);
     let mut tenures = history.all_tenures(role)?;
     tenures.sort_by_key(|tenure| tenure.first_number);
@@ -151,7 +151,7 @@ pub fn logins_without_address(
         }
         let shown = match last_shown(view, &admission.subject)? {
             Some(shown) => shown,
-            // Earlier versions recorded no logins, but an id that is made from `email` shows that claim.
+            // Earlier versions recorded no logins, but an id derived from `email` proves that the login had that claim.
             None if id_with(view, &admission, address)?.is_some() => AddressClaims::EMAIL,
             None => AddressClaims::NONE,
         };
@@ -180,13 +180,13 @@ pub fn authors_without_address(view: &dyn View, block: &Block) -> Result<BTreeSe
     Ok(found)
 }
 
-/// Returns the id that the rule of `admission` makes from `address`, if it makes ids from `email`.
+/// Returns the id that the rule of `admission` derives from `address`, if the rule derives ids from `email`.
 fn id_with(view: &dyn View, admission: &Admission, address: &str) -> Result<Option<NodeId>, StoreError> {
     let rule = admission.rule.as_ref().map(|name| admission_rule(view, name)).transpose()?.flatten();
     Ok(rule.and_then(|record| id_for_address(&record.rule.id?, address)))
 }
 
-/// Returns true if `node` has logged in before addresses were recorded, with an id that looks like `address` in any case.
+/// Returns true if `node` logged in before addresses were recorded, and its id matches `address`, ignoring case.
 fn is_earlier_login(
     view: &dyn View,
     node: &SpiffeId,
@@ -200,7 +200,7 @@ fn is_earlier_login(
         && id_with(view, admission, address)?.is_some_and(|id| readable(&id) == readable(&node.id)))
 }
 
-/// Returns the clients that rules have admitted for the subjects with `address`, also those that are deleted.
+/// Returns the clients that join rules have enrolled for the subjects with `address`, including deleted clients.
 pub fn clients_with_address(view: &dyn View, address: &str) -> Result<Vec<SpiffeId>, StoreError> {
     let subjects = subjects_with(view, &address.to_lowercase())?;
     let mut last = History::of(view)?.all_tenures(Some(Role::Client))?;

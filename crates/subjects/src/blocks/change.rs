@@ -1,4 +1,4 @@
-//! Sets and ends blocks. A revocation of a node sets one, and a replacement ends it.
+//! Sets and removes blocks. Revoking a node sets a block, and replacing the node removes it.
 
 use certus_pki::{CertId, Feature, Grant, Reason, Role, SpiffeId};
 
@@ -30,7 +30,7 @@ pub fn set_block(
     let view = change_set.view;
     let new = new_block(view, target.clone(), by.clone(), change_set.at, reason)?;
     let covered = covered_nodes(view, &new)?;
-    // An operator may remove those who may do no more. The grant of any other client is not on record.
+    // An operator may block nodes up to their own permission level. The level of an unknown or revoked client is not known.
     let needed = match (target, covered.first()) {
         (BlockTarget::Id(id), Some(node)) if node.identity == *id => node.grant.max(Grant::Operate),
         _ => grant_for(target),
@@ -49,11 +49,11 @@ pub fn set_block(
     }
     let (known, required) = (block(view, target)?, required_by(change_set, &new, required)?);
     let new = Block { required, ..new };
-    // The report of a stolen admin sets the blocks again that he has ended, and so those that he has narrowed.
+    // Logs a narrowed block as removed, so that reporting this admin as compromised restores the whole block.
     if let Some(block) = known.clone().filter(|known| !required.covers(known.required)) {
         change_set.audit(Some(by.clone()), Event::LifeCycle(LifeCycleEvent::BlockEnded { block }), None);
     }
-    // A repeated command keeps the first explanation, unless it has one of its own.
+    // A repeated command without a message keeps the first command's message.
     let block = match known.filter(|_| message.is_empty()) {
         Some(known) => {
             let reason = if reason == Reason::KeyCompromise { reason } else { known.reason };
@@ -79,7 +79,7 @@ pub fn set_block(
     Ok(certs)
 }
 
-/// Writes a block. Revokes the nodes and certificates that it covers, and closes the tokens that would end it.
+/// Writes a block. Revokes the nodes and certificates that it covers, and the join tokens that would remove it.
 pub fn enforce(change_set: &mut ChangeSet<'_>, block: &Block) -> Result<Vec<CertId>, Abort> {
     if let BlockTarget::Id(id) = &block.target {
         tokens::close_matching(change_set, |token| names_id(token, id))?;
@@ -97,7 +97,7 @@ pub fn enforce(change_set: &mut ChangeSet<'_>, block: &Block) -> Result<Vec<Cert
     Ok(certs)
 }
 
-/// Returns true if `reason` reports a compromise that the block `known` lacks, for an id that a rule has given.
+/// Returns true if `reason` is a key compromise, the block `known` has another reason, and a join rule enrolled the id.
 pub fn adds_compromise(change_set: &ChangeSet<'_>, known: &Block, reason: Reason) -> Result<bool, Abort> {
     let BlockTarget::Id(id) = &known.target else { return Ok(false) };
     Ok(reason == Reason::KeyCompromise
@@ -106,7 +106,7 @@ pub fn adds_compromise(change_set: &ChangeSet<'_>, known: &Block, reason: Reason
         && rules::last_admission(change_set.view, id)?.is_some())
 }
 
-/// Returns the block of an id, unless an open token would end it.
+/// Returns the block of an id, unless a usable join token would remove that block.
 pub(crate) fn final_for(change_set: &ChangeSet<'_>, id: &SpiffeId) -> Result<Option<Block>, Abort> {
     let has_token =
         tokens::open_tokens(change_set.view, change_set.at)?.iter().any(|token| names_id(token, id));
@@ -118,7 +118,7 @@ pub(super) fn names_id(token: &AnyToken, id: &SpiffeId) -> bool {
     matches!(token, AnyToken::Node(token) if token.names(id))
 }
 
-/// Ends a block at an operator's request. What it has revoked stays revoked.
+/// Removes a block at an operator's request. Revoked nodes and certificates stay revoked.
 pub fn remove_block(
     change_set: &mut ChangeSet<'_>,
     target: &BlockTarget,
@@ -130,7 +130,7 @@ pub fn remove_block(
     end_and_free(change_set, block, by)
 }
 
-/// Ends a block, and frees the id of its revoked node.
+/// Removes a block, and frees the id of its revoked node.
 pub(crate) fn end_and_free(change_set: &mut ChangeSet<'_>, block: Block, by: &SpiffeId) -> Result<(), Abort> {
     if let BlockTarget::Id(id) = &block.target
         && let Some(node) = nodes::node(change_set.view, id)?.filter(|node| node.state != NodeState::Active)
@@ -145,7 +145,7 @@ pub(crate) fn end_and_free(change_set: &mut ChangeSet<'_>, block: Block, by: &Sp
     Ok(())
 }
 
-/// Ends a block whose id gets a new record in this command. `by` has consented.
+/// Removes a block whose id gets a new record in this command. `by` has consented.
 pub fn end_block(change_set: &mut ChangeSet<'_>, block: Block, by: &SpiffeId) {
     for subject in &block.subjects {
         change_set.delete(BLOCKED_SUBJECTS.at((Slash(subject), BLOCKS.at(&block.target))));
@@ -154,19 +154,19 @@ pub fn end_block(change_set: &mut ChangeSet<'_>, block: Block, by: &SpiffeId) {
     change_set.audit(Some(by.clone()), Event::LifeCycle(LifeCycleEvent::BlockEnded { block }), None);
 }
 
-/// Notes the end of a block in the audit log. `ended` has those of people whose last end is suspect. Machines get new
-/// keys as a matter of routine, so their blocks are only listed.
+/// Tracks a block's removal found in the audit log. `ended` collects the blocks of people whose last removal is suspect.
+/// Machines get new keys routinely, so their blocks are only listed.
 pub fn note_end(ended: &mut Vec<Block>, block: Block, is_suspect: bool) {
-    // A block that was narrowed before its end comes back whole.
+    // A block that was narrowed before its removal is restored with all its required claims.
     let earlier = ended.iter().find(|earlier| earlier.target == block.target);
     let block =
-        Block { required: earlier.map_or(block.required, |one| one.required.with(block.required)), ..block };
+        Block { required: earlier.map_or(block.required, |known| known.required.with(block.required)), ..block };
     ended.retain(|earlier| earlier.target != block.target);
     let is_machine = matches!(&block.target, BlockTarget::Id(id) if id.role != Role::Client);
     ended.extend((is_suspect && !is_machine).then_some(block));
 }
 
-/// Sets the blocks again that an intruder may have ended, unless they would cover the requester.
+/// Restores the blocks that an attacker may have removed, unless they would cover the requester.
 pub fn set_again<'a>(
     change_set: &mut ChangeSet<'_>,
     ended: impl Iterator<Item = &'a Block>,
@@ -176,7 +176,7 @@ pub fn set_again<'a>(
         let required = known.map_or(required, |known| known.with(required));
         let again = Block { message, required, ..new_block(change_set.view, target, by, at, reason)? };
         let covered = covered_nodes(change_set.view, &again)?;
-        if known != Some(required) && covered.iter().all(|one| Some(&one.identity) != change_set.by.as_ref())
+        if known != Some(required) && covered.iter().all(|node| Some(&node.identity) != change_set.by.as_ref())
         {
             enforce(change_set, &again)?;
         }
@@ -184,7 +184,7 @@ pub fn set_again<'a>(
     Ok(())
 }
 
-/// Returns the grant that is needed to admit the party.
+/// Returns the permission level that is needed to enrol the target.
 fn grant_for(target: &BlockTarget) -> Grant {
     match target {
         BlockTarget::Id(id) => nodes::grant_to_admit(id.role),
@@ -202,7 +202,7 @@ pub(crate) fn check_target(change_set: &ChangeSet<'_>, target: &BlockTarget) -> 
         BlockTarget::Subject(TokenSubject { issuer, sub }) => {
             check_text("issuer", issuer).and_then(|()| check_text("subject", sub))
         }
-        // A pattern, a link or a role would look like a block, and match nobody.
+        // A pattern, a URL or a role prefix would create a block that matches nobody.
         BlockTarget::Address(address)
             if rules::is_address(address)
                 && !address.contains(['*', ':', '<', ','])

@@ -11,7 +11,7 @@ use crate::store::{StoreError, View};
 use crate::suspensions::{self, Permit};
 use crate::tokens::{self, AnyToken, TokenRecord};
 
-/// Finds the open join tokens that a join by a rule may use up, although it does not have their secrets.
+/// Finds the join tokens that a join through a rule may consume without presenting their secrets.
 #[derive(Clone, Copy)]
 pub(crate) struct Consent<'a> {
     pub(crate) view: &'a dyn View,
@@ -21,19 +21,19 @@ pub(crate) struct Consent<'a> {
     pub(crate) users: TokenUsers,
 }
 
-/// The subjects that may use a token by a rule. Only the replay of earlier log entries permits more than `Named` (I2).
+/// The subjects that may consume a join token through a rule. Only replays of old log entries permit more than `Named` (I2).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TokenUsers {
-    /// The subject that the token names. A token without one admits only the holder of its secret.
+    /// The subject that the token names. A token without a subject can only be used with its secret.
     Named,
     /// Before the feature `safe-defaults`: also the subject that had the id last.
     Former,
-    /// Before the feature `hand-over`.
+    /// Before the feature `hand-over`: any subject.
     Any,
 }
 
 impl TokenUsers {
-    /// Returns the rule for the next log entry.
+    /// Returns the variant that applies to the next log entry.
     pub(crate) fn in_log(view: &dyn View) -> Result<TokenUsers, StoreError> {
         Ok(match (replay::has(view, Feature::HandOver)?, cluster::uses(view, Feature::SafeDefaults)?) {
             (true, true) => TokenUsers::Named,
@@ -44,7 +44,7 @@ impl TokenUsers {
 }
 
 impl Consent<'_> {
-    /// Returns each block with the token that ends it. Refuses if one has none.
+    /// Returns each block with the join token that removes it. Refuses if a block has no such token.
     pub(crate) fn to_end(self, blocks: Vec<Block>) -> Result<Vec<(Block, TokenRecord)>, Abort> {
         let mut all = Vec::new();
         for block in blocks {
@@ -94,7 +94,7 @@ impl Consent<'_> {
         }
     }
 
-    /// Returns true if a pod joins, and a sidecar of an earlier version has its id. That record has no account.
+    /// Returns true if a pod joins with an id held by a sidecar of an earlier version, whose record has no service account.
     pub(crate) fn follows_older_pod(self, node: &SpiffeId) -> Result<bool, StoreError> {
         Ok(self.admission.is_pod()
             && rules::admission(self.view, node)?.is_none()
@@ -102,8 +102,8 @@ impl Consent<'_> {
     }
 }
 
-/// Returns true if a person has created `token` to replace `node`. Managers create those of pods by themselves, and an
-/// approval answers a request of the blocked party.
+/// Returns true if a person has created `token` to replace `node`. Tokens for pods do not count, because managers create
+/// them automatically. Approvals do not count, because the blocked party requested them.
 pub(crate) fn ends_block(view: &dyn View, token: &TokenRecord, node: &SpiffeId) -> Result<bool, StoreError> {
     let is_for_pod = token.by.role == Role::Manager && token.role == Role::Worker;
     Ok(token.replace && token.names(node) && !is_for_pod && tokens::origin(view, &token.token)?.is_none())

@@ -1,6 +1,6 @@
-//! Passes an id from one party to another, if either is the subject of a rule.
+//! Transfers an id from one party to another, if either is the subject of a join rule.
 //!
-//! A row keeps the former subject from that id, also after its successor has expired, and after a restore (I10).
+//! A row bars the previous subject from that id, even after its successor has expired and after a restore (I10).
 
 use certus_pki::{Feature, Grant, SpiffeId};
 
@@ -13,7 +13,7 @@ use crate::decision::{Abort, ChangeSet, Refusal};
 use crate::rules::{self, TokenSubject};
 use crate::tokens::{self, CreateToken, TokenRecord};
 
-/// Records that `token` gives `node` to the subject `to`, or else to the holder of its secret. The caller writes the token.
+/// Records that `token` gives `node` to the subject `to`, or else to whoever has its secret. The caller writes the token.
 pub(crate) fn record_hand_over(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -35,7 +35,7 @@ pub(crate) fn record_hand_over(
     if let Some(from) = from.filter(|from| Some(from) != to) {
         take_id(change_set, node, &from);
     }
-    // The block of the id ends, but the person whom it kept out under every id is not the one who joins.
+    // The id's block is removed, but another subject joins. So the blocked person stays blocked under every id.
     if let Some(ended) = block(view, &BlockTarget::Id(node.clone()))?.filter(|block| block.is_person) {
         for person in ended.subjects.iter().filter(|person| Some(*person) != to) {
             let target = BlockTarget::Subject(person.clone());
@@ -52,12 +52,12 @@ pub(crate) fn record_hand_over(
     Ok(())
 }
 
-/// Keeps `subject` from the id `node`, until a token names both.
+/// Bars `subject` from the id `node`, until a join token names both.
 pub fn take_id(change_set: &mut ChangeSet<'_>, node: &SpiffeId, subject: &TokenSubject) {
     change_set.put(LOST_IDS.at((subject, node)), &LostId { node: node.clone(), subject: subject.clone() });
 }
 
-/// Refuses a token that replaces a stolen machine of a scale set. Only its block keeps the thief from a new id.
+/// Refuses a token that replaces a compromised machine of a scale set. Only its block denies the attacker a new id.
 pub(crate) fn check_replaceable(change_set: &ChangeSet<'_>, create: &CreateToken) -> Result<(), Abort> {
     let Some(id) = create.id.clone().filter(|id| create.replace && rules::stem_of(id).is_some()) else {
         return Ok(());

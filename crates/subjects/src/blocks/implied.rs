@@ -10,7 +10,7 @@ use crate::nodes::{Holder, HolderKind, NODES, NodeRecord, NodeState, cert, is_fo
 use crate::rules::{TokenSubject, admission};
 use crate::store::{StoreError, View};
 
-/// Returns the blocks that the revoked records of earlier versions stand for, in the order of their rows.
+/// Returns the blocks implied by the revoked node records of earlier versions, in row order.
 pub fn implied_blocks(view: &dyn View, now: UnixTime) -> Result<Vec<Block>, StoreError> {
     let mut revoked = Vec::new();
     for record in NODES.span().values(view) {
@@ -24,7 +24,7 @@ pub fn implied_blocks(view: &dyn View, now: UnixTime) -> Result<Vec<Block>, Stor
     if revoked.is_empty() {
         return Ok(Vec::new());
     }
-    // A command that revokes several nodes does not name them, so its time identifies it.
+    // The audit record of a command that revokes several nodes does not name them, so the command is matched by its time.
     let mut by_time = BTreeMap::new();
     let mut by_node = BTreeMap::new();
     each_change(view, |record| match (record.event, record.by) {
@@ -50,7 +50,7 @@ pub fn implied_blocks(view: &dyn View, now: UnixTime) -> Result<Vec<Block>, Stor
     revoked.into_iter().map(block).collect()
 }
 
-/// Returns true if a revoked record keeps its id out, as versions without the feature `withdrawals` decide.
+/// Returns true if a revoked record blocks its id, as versions without the feature `withdrawals` decide.
 fn is_blocked_by_record(view: &dyn View, record: &NodeRecord, now: UnixTime) -> Result<bool, StoreError> {
     let identity = &record.identity;
     if record.state == NodeState::Active
@@ -63,7 +63,7 @@ fn is_blocked_by_record(view: &dyn View, record: &NodeRecord, now: UnixTime) -> 
         || cert(view, &record.newest)?.is_some_and(|newest| now <= newest.not_after))
 }
 
-/// Returns the ids that were revoked as compromised and then replaced, with their former subjects. Earlier versions have
+/// Returns the ids that were revoked as compromised and then replaced, with their previous subjects. Earlier versions
 /// recorded that only in the audit log.
 pub fn replaced_after_theft(view: &dyn View) -> Result<Vec<(SpiffeId, TokenSubject)>, StoreError> {
     let mut stolen = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! The persisted records that say which client of a provider gets user names, and with which scopes.
+//! The records of which OIDC client receives user name claims from its identity provider, and with which scopes.
 //!
 //! A login proves that an account lacks a claim only for its own client and scopes.
 
@@ -10,25 +10,25 @@ use super::AddressClaims;
 use crate::format::Persist;
 use crate::rules::{LoginClient, TokenSubject};
 
-/// The user names that one client gets.
+/// The user name claims that one OIDC client receives.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x6f)]
 pub struct NameSource {
     /// The client. Its id is empty if only an operator has said that the provider has the claims.
     pub client: LoginClient,
-    /// The claims for user names in which it has got addresses. The set only grows.
+    /// The user name claims in which the client has received addresses. The set only grows.
     pub claims: AddressClaims,
-    /// True if it only may get them. Other clients heed that once no rule has its scopes.
+    /// True if the client is only presumed to receive the claims. That affects other clients once no rule has its scopes.
     pub is_presumed: bool,
 }
 
 impl NameSource {
-    /// Returns true if `known` has all that this source says.
+    /// Returns true if `known` contains this source with all its claims.
     pub fn is_among(&self, known: &[NameSource]) -> bool {
-        known.iter().any(|one| one.id() == self.id() && one.claims.covers(self.claims))
+        known.iter().any(|other| other.id() == self.id() && other.claims.covers(self.claims))
     }
 
-    /// Returns the id of its row, which does not depend on `claims`.
+    /// Returns the id of the source's row, which does not depend on `claims`.
     pub(crate) fn id(&self) -> Sha256 {
         let LoginClient { issuer, id, scopes } = &self.client;
         Sha256::of(format!("{issuer}\0{id}\0{}\0{}", scopes.join(" "), self.is_presumed).as_bytes())
@@ -46,7 +46,7 @@ impl fmt::Display for NameSource {
     }
 }
 
-/// The claims that a login has lacked, and that counted as shown because its client had got all claims.
+/// The claims that a login lacked, but that counted as shown because its OIDC client had received every available claim.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Absence {
     /// The login's client.
@@ -55,7 +55,7 @@ pub struct Absence {
     pub claims: AddressClaims,
 }
 
-/// The different absences of a subject's logins, that of the last login first.
+/// The distinct absences of a subject's logins, the newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x70)]
 pub struct Absences {

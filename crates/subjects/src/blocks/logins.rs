@@ -1,4 +1,4 @@
-//! Records the e-mail addresses of subjects, by which blocks find them.
+//! Records the logins and e-mail addresses of subjects, so that address blocks can find them.
 
 use certus_pki::{Feature, Role, Sha256, SpiffeId};
 
@@ -13,7 +13,7 @@ use crate::limits::{ADDRESSES_MAX, BLOCK_TEXT_BYTES_MAX};
 use crate::nodes::{self, NodeRecord};
 use crate::rules::{self, Admission, AdmissionRule, RuleRequest, TokenSubject, claims_of_addresses};
 
-/// Records the addresses in a verified token. Former ones stay, so that a new address does not evade a block.
+/// Records the addresses in a verified JWT. Earlier addresses are kept, so that a new address does not evade a block.
 pub fn record_addresses(
     change_set: &mut ChangeSet<'_>,
     subject: &TokenSubject,
@@ -24,7 +24,7 @@ pub fn record_addresses(
     addresses.iter().try_for_each(|address| check_text("address", address))?;
     let mut all: Vec<String> = Vec::new();
     for address in addresses.iter().cloned().chain(super::addresses(change_set.view, subject)?) {
-        let is_blocked = || block(change_set.view, &BlockTarget::address(&address)).map(|one| one.is_some());
+        let is_blocked = || block(change_set.view, &BlockTarget::address(&address)).map(|found| found.is_some());
         if !all.contains(&address) && (all.len() < ADDRESSES_MAX || is_blocked()?) {
             all.push(address);
         }
@@ -44,7 +44,7 @@ pub fn record_addresses(
     Ok(())
 }
 
-/// Records what a login has shown, and in which claims its addresses are.
+/// Records which claims a login has shown, and which claims contain its addresses.
 pub fn record_login(
     change_set: &mut ChangeSet<'_>,
     subject: &TokenSubject,
@@ -54,11 +54,11 @@ pub fn record_login(
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
     change_set.require_manager(by)?;
-    // A source may have been committed after the login's manager had looked.
+    // A name source may have been committed after the manager checked the login.
     let unproven = name_sources(change_set.view)?.unproven(&absence.client);
     let shown = shown.without(absence.claims.among(unproven));
     let mut all = absences(change_set.view, subject)?;
-    // Earlier ones matter only to a source that a restore has lost.
+    // Earlier absences matter only for a name source that a restore has lost.
     let is_restored = change_set.cluster.epoch.generation > 0;
     all.retain(|earlier| is_restored && earlier != absence && earlier.claims != AddressClaims::NONE);
     all.insert(0, absence.clone());
@@ -75,7 +75,7 @@ pub fn record_login(
     Ok(Reply::Done { revision: change_set.next_epoch().revision })
 }
 
-/// Outdates the logins so far, if `new` adds a scope to their client or no longer vouches for their user names.
+/// Marks existing logins as outdated if `new` adds a scope to their OIDC client, or drops `has_all_user_names`.
 pub(crate) fn outdate_logins(change_set: &mut ChangeSet<'_>, new: &AdmissionRule) -> Result<(), Abort> {
     let view = change_set.view;
     let rules = Vec::from_iter(rules::admission_rules(view)?.into_iter().map(|record| record.rule));
@@ -97,7 +97,7 @@ pub(crate) fn outdate_logins(change_set: &mut ChangeSet<'_>, new: &AdmissionRule
     })
 }
 
-/// Notes that the chosen logins may lack a user name, and ends them if a block requires one.
+/// Records that the chosen logins may lack a user name, and logs them out if a block requires a user name.
 pub(crate) fn outdate(
     change_set: &mut ChangeSet<'_>,
     is_chosen: impl Fn(&Admission) -> Result<bool, Abort>,
@@ -119,7 +119,7 @@ pub(crate) fn outdate(
     }
 }
 
-/// Refuses a login that may withhold an address, if a block was committed after its manager had looked (I10).
+/// Refuses a login that may withhold an address, if a block was committed after the manager checked the login (I10).
 pub(crate) fn check_login(change_set: &ChangeSet<'_>, request: &RuleRequest) -> Result<(), Abort> {
     let view = change_set.view;
     if let (Role::Client, Some((rule, _))) = (request.node.role, &request.rule)
@@ -134,7 +134,7 @@ pub(crate) fn check_login(change_set: &ChangeSet<'_>, request: &RuleRequest) -> 
     Ok(())
 }
 
-/// Returns the claims that the block `new` requires of logins: those that an operator has chosen, now or earlier, or else all.
+/// Returns the claims that the block `new` requires of logins: an operator's current or earlier choice, or else all.
 pub(super) fn required_by(
     change_set: &ChangeSet<'_>,
     new: &Block,

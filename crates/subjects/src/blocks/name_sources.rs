@@ -6,23 +6,23 @@ use super::{ABSENCES, Absence, Absences, AddressClaims, NAME_SOURCES, NameSource
 use crate::rules::{AdmissionRule, LoginClient, TokenSubject, addresses, admission_rules};
 use crate::store::{StoreError, View};
 
-/// Where providers send user names, and what today's rules ask for.
+/// The OIDC clients to which providers send user names, and the scopes that the current rules request.
 #[derive(Debug)]
 pub struct NameSources {
     /// The sources at all providers.
     pub all: Vec<NameSource>,
-    /// The client of each rule for people, with every scope that it asks for.
+    /// The OIDC client of each rule for people, with every scope that the client requests.
     pub clients: Vec<LoginClient>,
 }
 
 impl NameSources {
-    /// Returns the sources of its provider whose user names `client` may not get.
+    /// Returns the sources at the provider of `client` whose user names `client` might not receive.
     pub fn missed(&self, client: &LoginClient) -> impl Iterator<Item = &NameSource> {
-        let own = self.all.iter().filter(|one| !one.is_presumed && client.covers(&one.client));
-        let own: AddressClaims = own.map(|one| one.claims).collect();
+        let own = self.all.iter().filter(|source| !source.is_presumed && client.covers(&source.client));
+        let own: AddressClaims = own.map(|source| source.claims).collect();
         self.all.iter().filter(move |NameSource { client: other, claims, is_presumed }| {
             let is_dropped =
-                || other.id == client.id || !self.clients.iter().any(|one| one.has_scopes_of(other));
+                || other.id == client.id || !self.clients.iter().any(|known| known.has_scopes_of(other));
             other.issuer == client.issuer
                 && match is_presumed {
                     true => !client.has_scopes_of(other) && is_dropped(),
@@ -31,24 +31,24 @@ impl NameSources {
         })
     }
 
-    /// Returns the claims of which a login by `client` cannot prove that its account lacks them.
+    /// Returns the claims whose absence from the account a login through `client` cannot prove.
     pub fn unproven(&self, client: &LoginClient) -> AddressClaims {
         self.missed(client).map(|source| source.claims).collect()
     }
 
-    /// Returns the sources that an ordinary login by `rule` misses, unless an admin has vouched for it.
+    /// Returns the sources that an ordinary login through `rule` misses, unless an admin has set `has_all_user_names`.
     pub fn missed_by(&self, rule: &AdmissionRule) -> impl Iterator<Item = &NameSource> {
         let client = self.client_of(rule).filter(|_| rule.login.is_some() && !rule.has_all_user_names());
         client.into_iter().flat_map(|client| self.missed(client))
     }
 
     pub(crate) fn client_of(&self, rule: &AdmissionRule) -> Option<&LoginClient> {
-        self.clients.iter().find(|one| one.issuer == rule.issuer.as_str() && one.id == rule.audience)
+        self.clients.iter().find(|client| client.issuer == rule.issuer.as_str() && client.id == rule.audience)
     }
 }
 
-/// Returns what a login says about the user names that `client` gets. `is_exact` says that the provider has granted just
-/// what the rules ask for: a person could add a scope by hand, to have other people refused.
+/// Returns what a login shows about the user names that `client` receives. `is_exact` means that the provider granted exactly
+/// the rules' scopes. This matters because a user could add a scope manually to get other users refused.
 pub fn name_source(client: &LoginClient, token: &TokenClaims, is_exact: bool) -> Option<NameSource> {
     let with_address =
         AddressClaims::NAMED.into_iter().filter(|(name, _)| addresses(token, name).next().is_some());

@@ -1,4 +1,4 @@
-//! Reads the blocks, and finds those that keep a party out.
+//! Reads the blocks, and finds the blocks that apply to a node or a subject.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ pub fn list_blocks(view: &dyn View, after: Option<&Cursor>, limit: usize) -> Res
     page_of(view, BLOCKS, after, limit)
 }
 
-/// Returns the blocks that keep `node` out. `subject` is that of its token, with true if its rule is for people.
+/// Returns the blocks that apply to `node`. `subject` is the subject of its JWT, with true if its rule is for people.
 pub fn blocks_on(
     view: &dyn View,
     node: &SpiffeId,
@@ -50,7 +50,7 @@ pub fn blocks_on_siblings(view: &dyn View, node: &SpiffeId) -> Result<Vec<Block>
         .filter(view, |block| matches!(&block.target, BlockTarget::Id(id) if is_sibling(id)))
 }
 
-/// Returns the blocks that keep a subject out under every id.
+/// Returns the blocks that apply to a subject under every id.
 pub fn blocks_on_subject(
     view: &dyn View,
     subject: &TokenSubject,
@@ -90,7 +90,7 @@ pub(super) fn is_stolen(view: &dyn View, id: &SpiffeId) -> Result<bool, StoreErr
     Ok(since <= report.at && !history.tenures(id)?.iter().any(is_later_login))
 }
 
-/// Returns true if the id `node` has passed from `subject` to another party.
+/// Returns true if the id `node` was transferred from `subject` to another party.
 pub fn has_lost_id(view: &dyn View, node: &SpiffeId, subject: &TokenSubject) -> Result<bool, StoreError> {
     LOST_IDS.at((subject, node)).exists(view)
 }
@@ -120,7 +120,7 @@ pub fn new_block(
     Ok(Block { target, by, at, reason, message: String::new(), subjects, is_person, required })
 }
 
-/// Returns the active nodes that `block` keeps out.
+/// Returns the active nodes that `block` covers.
 pub fn covered_nodes(view: &dyn View, block: &Block) -> Result<Vec<NodeRecord>, StoreError> {
     let mut subjects = if block.is_person { block.subjects.clone() } else { Vec::new() };
     let mut covered = Vec::new();
@@ -131,7 +131,7 @@ pub fn covered_nodes(view: &dyn View, block: &Block) -> Result<Vec<NodeRecord>, 
     }
     if !subjects.is_empty() {
         for (node, admission) in admitted(view)? {
-            // After a restore, the record of an id can name the subject that has lost it. Its successor must stay.
+            // After a restore, an id's record can name a subject that has lost the id. The successor must not be revoked.
             if subjects.contains(&admission.subject)
                 && !covered.contains(&node)
                 && !has_lost_id(view, &node.identity, &admission.subject)?

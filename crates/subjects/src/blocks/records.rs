@@ -13,14 +13,14 @@ use crate::rules::TokenSubject;
 pub enum BlockTarget {
     /// Any node with this identity.
     Id(SpiffeId) = 1,
-    /// Any node whose token has this issuer and subject.
+    /// Any node whose JWT has this issuer and subject.
     Subject(TokenSubject) = 2,
-    /// Any subject whose tokens have had this e-mail address, in lower case.
+    /// Any subject whose JWTs have contained this e-mail address, in lower case.
     Address(String) = 3,
 }
 
 impl BlockTarget {
-    /// Returns the target for an e-mail address in any case.
+    /// Returns the target for an e-mail address, ignoring case.
     pub fn address(address: &str) -> BlockTarget {
         BlockTarget::Address(address.to_lowercase())
     }
@@ -36,12 +36,12 @@ impl fmt::Display for BlockTarget {
     }
 }
 
-/// A block. It does not depend on the record of any node, and only a command that names it ends it.
+/// A block. It is independent of node records, and only a command that names the block removes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
     /// The party.
     pub target: BlockTarget,
-    /// The operator or manager who has set it.
+    /// The operator or manager who set the block.
     pub by: SpiffeId,
     /// The time of that command.
     pub at: UnixTime,
@@ -51,14 +51,14 @@ pub struct Block {
     pub message: String,
     /// The subjects that have logged in as the target.
     pub subjects: Vec<TokenSubject>,
-    /// True if these subjects are people, whom no rule admits then. Jobs may share a subject, so for other subjects
-    /// only the rules for people are closed.
+    /// True if these subjects are people, whom every join rule then refuses. Jobs may share a subject, so other subjects
+    /// are refused only by the rules for people.
     pub is_person: bool,
     /// For an address, the claims that no login may withhold while the block holds. Otherwise empty.
     pub required: AddressClaims,
 }
 
-/// The last byte has both `is_person` and `required`: only the block of an address requires anything, and it is always for a person.
+/// The last byte encodes `is_person` and `required`: only address blocks require claims, and they are always for a person.
 impl Persist for Block {
     fn write(&self, out: &mut Writer) {
         self.target.write(out);
@@ -96,7 +96,7 @@ impl Document for Block {
     }
 }
 
-/// The e-mail addresses that the tokens of a subject have had, the newest first.
+/// The e-mail addresses seen in the JWTs of a subject, the newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x62)]
 pub struct Addresses {
@@ -104,7 +104,7 @@ pub struct Addresses {
     pub all: Vec<String>,
 }
 
-/// A set of the claims that can have a person's address. She can withhold each, because she chooses her scopes.
+/// A set of the claims that can contain a person's address. Users choose their scopes, so they can withhold each claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AddressClaims(u8);
 
@@ -183,7 +183,7 @@ impl Document for AddressClaims {
     const KIND: u8 = 0x6e;
 }
 
-/// An id that has passed from a subject to another party.
+/// An id that was transferred from a subject to another party.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x6d)]
 pub struct LostId {

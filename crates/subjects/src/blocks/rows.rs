@@ -21,7 +21,7 @@ rows! {
     /// The ids that subjects have lost to another party.
     LOST_IDS[TokenSubject, SpiffeId]: LostId = "lost id/";
     ADDRESSES[TokenSubject]: Addresses = "addresses/";
-    /// By the hash of an address: the claims in which logins have had it.
+    /// By the hash of an address: the claims that have contained the address in any login.
     ADDRESS_CLAIMS[Sha256]: AddressClaims = "address kinds/";
     /// The claims that the last login has shown.
     LAST_LOGINS[TokenSubject]: AddressClaims = "last login/";

@@ -1,4 +1,4 @@
-//! Records which clients get user names, and ends the logins whose proof of having none has become void (I10).
+//! Records which OIDC clients receive user names, and logs out people whose logins no longer prove that they have none (I10).
 
 use std::collections::BTreeSet;
 
@@ -14,17 +14,17 @@ use crate::decision::{Abort, ChangeSet};
 use crate::nodes::NodeRecord;
 use crate::rules::LoginClient;
 
-/// The people who may have a blocked address, as only a new source shows.
+/// The people who may have a blocked address, given a new name source.
 #[derive(Default)]
 pub struct Unproven {
-    /// Those who are logged in.
+    /// The people who are logged in.
     pub logins: Vec<NodeRecord>,
-    /// For a lost source, also those who have made changes.
+    /// If a restore had lost the source, also the people who have made changes.
     pub authors: BTreeSet<SpiffeId>,
 }
 
-/// Writes the sources, and takes their claims from the record of each login that could not get them.
-/// `was_lost` says that a restore had lost them: they would have refused earlier logins too.
+/// Writes the sources, and removes their claims from the record of each login that could not receive them.
+/// `was_lost` means that a restore had lost the sources, so they apply to earlier logins too.
 pub fn add_sources(
     change_set: &mut ChangeSet<'_>,
     new: &[NameSource],
@@ -35,8 +35,8 @@ pub fn add_sources(
     let known = sources.all.len();
     for source in new {
         if !source.is_among(&sources.all) {
-            let same = sources.all.iter().chain([source]).filter(|one| one.id() == source.id());
-            let merged = NameSource { claims: same.map(|one| one.claims).collect(), ..source.clone() };
+            let same = sources.all.iter().chain([source]).filter(|other| other.id() == source.id());
+            let merged = NameSource { claims: same.map(|other| other.claims).collect(), ..source.clone() };
             change_set.put(NAME_SOURCES.at(source.id()), &merged);
             sources.all.push(merged);
         }
@@ -45,8 +45,8 @@ pub fn add_sources(
         return Ok(Unproven::default());
     }
     let void = |absence: &Absence| {
-        let missed = sources.missed(&absence.client).filter(|one| new.iter().any(|own| own.id() == one.id()));
-        absence.claims.among(missed.map(|one| one.claims).collect())
+        let missed = sources.missed(&absence.client).filter(|source| new.iter().any(|added| added.id() == source.id()));
+        absence.claims.among(missed.map(|source| source.claims).collect())
     };
     let mut changed = AddressClaims::NONE;
     for Absences { subject, all } in all_absences(view)? {
@@ -62,7 +62,7 @@ pub fn add_sources(
     newly_unproven(change_set, changed, was_lost)
 }
 
-/// Compares whom the blocks that require one of `claims` suspect, with and without the rows of this command.
+/// Returns the logins that, after this command's writes, newly lack one of `claims` that an address block requires.
 fn newly_unproven(
     change_set: &ChangeSet<'_>,
     claims: AddressClaims,
@@ -87,14 +87,14 @@ fn newly_unproven(
     Ok(found)
 }
 
-/// Records sources that a login or a block has shown, and logs out whom they leave without a proof.
+/// Records sources that a login or a block has revealed, and logs out the people who now lack a required claim.
 pub fn record_name_sources(change_set: &mut ChangeSet<'_>, sources: &[NameSource]) -> Result<(), Abort> {
     let unproven = add_sources(change_set, sources, false)?;
     log_out(change_set, unproven.logins)
 }
 
-/// While an address is blocked, records that each custom scope may have a user name, before and after this command.
-/// No login can tell otherwise: its account may be one without.
+/// While an address is blocked, presumes that each custom scope in use before or after this command yields a user name.
+/// No login can disprove this, because its account may have no user name.
 pub(crate) fn keep_scopes(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     let (before, after) = (change_set.view, &change_set.after());
     if address_blocks(after)?.is_empty() || !replay::has(before, Feature::StrictBlocks)? {
@@ -114,19 +114,19 @@ pub(crate) fn keep_scopes(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     record_name_sources(change_set, &sources)
 }
 
-/// If an operator says that an address is in `upn`, and no login has had one there, requires each client to get that claim once.
+/// If an operator says that an address is in `upn` but no login has shown one there, each client must receive `upn` once.
 pub(super) fn expect_upn(change_set: &mut ChangeSet<'_>, required: AddressClaims) -> Result<(), Abort> {
     let claims = AddressClaims::UPN;
     let known = name_sources(change_set.view)?;
     let was_sent = known
         .all
         .iter()
-        .any(|one| !one.is_presumed && !one.client.id.is_empty() && one.claims.covers(claims));
+        .any(|source| !source.is_presumed && !source.client.id.is_empty() && source.claims.covers(claims));
     if required == AddressClaims::ALL || !required.covers(claims) || was_sent {
         return Ok(());
     }
     let unknown =
-        known.clients.into_iter().map(|one| LoginClient { issuer: one.issuer, ..LoginClient::default() });
+        known.clients.into_iter().map(|client| LoginClient { issuer: client.issuer, ..LoginClient::default() });
     record_name_sources(
         change_set,
         &Vec::from_iter(unknown.map(|client| NameSource { client, claims, is_presumed: false })),

@@ -1,4 +1,4 @@
-//! Writes the rows of blocks, which every revocation of a node leaves.
+//! Writes the rows of blocks. Every revocation of a node creates a block.
 
 use certus_pki::{Feature, Reason, SpiffeId};
 
@@ -7,7 +7,7 @@ use crate::cluster::replay;
 use crate::decision::{Abort, ChangeSet};
 use crate::tables::Slash;
 
-/// Returns the block for an id that the current command sets; `None` without the feature.
+/// Returns the block for an id that the current command sets; `None` without the feature `withdrawals`.
 pub fn block_for_id(
     change_set: &ChangeSet<'_>,
     id: &SpiffeId,

@@ -28,9 +28,9 @@ pub struct ChangeSet<'a> {
     pub by: Option<SpiffeId>,
     /// The address from which the command was requested, for its audit record.
     pub from: Option<IpAddr>,
-    /// True if the decision is for a dry run, whose command has no signatures of keys that are offline.
+    /// True for a dry run, whose command lacks the signatures of offline keys.
     pub is_preview: bool,
-    /// The certificates of workers for others that this command has revoked.
+    /// The certificates that this command has revoked for applications and workloads of workers, or by receipt.
     pub(crate) revoked_dependents: BTreeSet<CertId>,
     /// The nodes that this command has revoked.
     pub revoked_nodes: BTreeSet<SpiffeId>,
@@ -116,7 +116,7 @@ impl<'a> ChangeSet<'a> {
         &self.rows
     }
 
-    /// Drops the directives so far.
+    /// Drops the directives that the command has added so far.
     pub fn drop_directives(&mut self) {
         self.changes.retain(|change| !matches!(change, Change::Direct { .. }));
     }
@@ -127,7 +127,7 @@ impl<'a> ChangeSet<'a> {
     }
 
     /// Gives the command a revision even without changes. At each revision, managers check the certificates
-    /// that workers keep for others, and workers repeat refused requests.
+    /// that workers keep for applications and workloads, and workers repeat refused requests.
     pub fn wake_watchers(&mut self) {
         self.wakes_watchers = true;
     }
@@ -149,7 +149,7 @@ impl<'a> ChangeSet<'a> {
         Epoch { revision: self.cluster.epoch.revision + moved, ..self.cluster.epoch }
     }
 
-    /// Adds an audit record. Each command has one, and another for each block that a join ends.
+    /// Adds an audit record. Each command has one record, and another for each block that a join removes.
     pub fn audit(&mut self, by: Option<SpiffeId>, event: Event, refused: Option<ErrorCode>) {
         let number = self.audit.count + 1;
         let previous = self.audit.hash;

@@ -170,7 +170,7 @@ pub enum Refusal {
         /// The actual state.
         actual: String,
     } = 42,
-    /// A name is outside the constraints of the company that has signed the root.
+    /// A name is outside the name constraints of the external CA that has signed the root.
     #[error("the name constraints of the external CA exclude {name}")]
     OutsideCompany {
         name: String,
@@ -180,10 +180,10 @@ pub enum Refusal {
     /// The root's key is online.
     #[error("the key of root {} is not offline", .root.short())]
     RootOnline { root: Sha256 } = 41,
-    /// A refusal of a command about a service.
+    /// A refusal of a command about an application or an ACME client.
     #[error(transparent)]
     Service(ServiceRefusal) = 80,
-    /// A refusal that concerns an admission rule.
+    /// A refusal that concerns a join rule.
     #[error(transparent)]
     Rule(RuleRefusal) = 81,
 }
@@ -204,7 +204,7 @@ pub enum RenewalDenied {
     /// The certificate that the node authenticated with belongs to another node.
     #[error("the certificate belongs to another node")]
     CertOfOtherNode = 4,
-    /// The node has newer certificates but renews with an old one: its keys exist twice, or an older copy of
+    /// The node renews with an outdated certificate: its keys were copied, or an older copy of
     /// its disk was restored.
     #[error("it has newer certificates, the latest issued at {newest_at}")]
     OutdatedCert {

@@ -26,11 +26,11 @@ pub enum Reply {
     TokenCreated { token: TokenId, expires_at: UnixTime } = 2,
     /// The token was revoked.
     TokenRevoked { token: TokenId } = 3,
-    /// The node was admitted with this certificate.
+    /// The node was enrolled with this certificate.
     Admitted(Issued) = 4,
     /// The node got this new certificate.
     Renewed(Issued) = 5,
-    /// A certificate of the adopted CA was revoked.
+    /// A certificate of the imported CA was revoked.
     AdoptedCertRevoked { cert: CertId, revision: u64 } = 45,
     /// The policy, the public address or a grant was changed.
     PolicyChanged = 47,
@@ -106,7 +106,7 @@ pub struct Issued {
     /// The certificate.
     pub der: Vec<u8>,
     /// True if the certificate was issued for an earlier attempt of the same request. The certificate in the
-    /// current command is then not on record and must not be sent.
+    /// current command is then not recorded and must not be sent.
     pub existing: bool,
 }
 
@@ -117,7 +117,7 @@ pub enum ServiceReply {
     /// The token was created.
     TokenCreated {
         token: TokenId,
-        /// The time until which the token admits accounts.
+        /// The time until which the token can create accounts.
         expires_at: UnixTime,
     } = 1,
     /// The manager may sign with this issuer.
@@ -130,7 +130,7 @@ pub enum ServiceReply {
     } = 3,
     /// The outcome of a validation is recorded.
     ProofRecorded = 4,
-    /// The certificate is on record, and may be sent (I4).
+    /// The certificate is recorded, and may be sent (I4).
     Issued {
         /// The certificate's issuer and serial.
         cert: CertId,
@@ -138,7 +138,7 @@ pub enum ServiceReply {
         /// True if an earlier attempt of the same request already got this certificate.
         existing: bool,
     } = 5,
-    /// The holder sees the request at its next ARI poll.
+    /// The certificate's owner sees the request at its next ARI poll.
     RenewalRequested { cert: CertId } = 6,
     /// The certificate was revoked.
     Revoked { cert: CertId, revision: u64 } = 7,

@@ -1,4 +1,4 @@
-//! Refusals that concern admission rules, blocks and suspensions.
+//! Refusals that concern join rules, blocks, suspensions and restores.
 
 use certus_pki::diagnostic::in_shell;
 use certus_pki::{Diagnostic, ErrorCode, NodeId, SpiffeId, UnixTime, error_code, escape};
@@ -8,7 +8,7 @@ use crate::blocks::{Block, BlockTarget};
 use crate::format::Persist;
 use crate::suspensions::Incident;
 
-/// Why a command about a rule, or a request by a rule, is refused.
+/// Why a command about a join rule, or a request through a join rule, is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Persist)]
 #[repr(u8)]
 pub enum RuleRefusal {
@@ -18,7 +18,7 @@ pub enum RuleRefusal {
     /// A rule has this name already.
     #[error("the rule {name} exists already")]
     Exists { name: NodeId } = 2,
-    /// The rule has changed since the token was compared with it, or the token has expired since.
+    /// The rule has changed since the JWT was compared with it, or the JWT has expired since.
     #[error("the rule or the token changed during this request")]
     Outdated = 3,
     /// The rule waits for a confirmation.
@@ -27,19 +27,19 @@ pub enum RuleRefusal {
         /// The start of the suspension.
         since: UnixTime,
     } = 4,
-    /// Another key has joined with the token.
+    /// Another key has joined with the JWT.
     #[error("another key has joined with this JWT")]
     TokenUsed = 5,
-    /// The node renews only with a token of its subject.
+    /// The node renews only with a JWT of its subject.
     #[error("{} joined through a join rule, so it renews only with a fresh JWT of the same subject", .node.id)]
     NeedsToken { node: SpiffeId } = 6,
     /// The id is blocked.
     #[error("{} is blocked", .node.id)]
     Blocked { node: SpiffeId, since: UnixTime } = 7,
-    /// The id is that of a node with another origin.
+    /// The id belongs to a node with another origin.
     #[error("the id {} was given to another subject, or to a node with a join token", .node.id)]
     OfAnother { node: SpiffeId } = 8,
-    /// The token's subject or e-mail address is blocked.
+    /// The JWT's subject or e-mail address is blocked.
     #[error("{} is blocked", escape::line(&.target.to_string()))]
     SubjectBlocked {
         /// The target of the block.
@@ -67,10 +67,10 @@ pub enum RuleRefusal {
     /// An admin from before a restore needs a confirmation.
     #[error("the managers were restored, so {} has only the permission level operate until another admin confirms the level admin", .admin.id)]
     Unconfirmed { admin: SpiffeId } = 32,
-    /// A certificate that is not on record is shorter than the cluster's, and nothing says why.
+    /// An unrecorded certificate has a shorter lifetime than the cluster's, and its origin is unknown.
     #[error("it is not known how {} got this short-lived certificate", .node.id)]
     OriginUnknown { node: SpiffeId } = 31,
-    /// A certificate that is not on record may be from a token whose holders were revoked.
+    /// An unrecorded certificate may come from a join token whose nodes were revoked.
     #[error("{} may have joined with the token {token}, and everything that enrolled with that token was revoked", .node.id)]
     HoldersRevoked { node: SpiffeId, token: certus_pki::TokenId } = 33,
 }
@@ -146,7 +146,7 @@ impl RuleRefusal {
 }
 
 impl Block {
-    /// Returns the refusal that the blocked party gets. It has neither the operator nor the message.
+    /// Returns the refusal that the blocked party gets. The refusal reveals neither the operator nor the message.
     pub fn refusal(&self) -> Refusal {
         match self.target.clone() {
             BlockTarget::Id(node) => RuleRefusal::Blocked { node, since: self.at }.into(),
@@ -161,7 +161,7 @@ impl From<RuleRefusal> for Refusal {
     }
 }
 
-/// Names the kind of operator who may admit `node`.
+/// Names the kind of operator who may enrol `node`.
 fn who(node: &SpiffeId) -> &'static str {
     if node.role == certus_pki::Role::Worker { "an operator" } else { "an admin" }
 }

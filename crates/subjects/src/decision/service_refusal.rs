@@ -1,11 +1,11 @@
-//! Refusals of commands about services.
+//! Refusals of commands about applications and ACME clients.
 
 use certus_pki::{Diagnostic, ErrorCode, NodeId, San, TokenId, UnixTime, error_code};
 
 use crate::apps::{AccountId, ServiceProfile};
 use crate::format::Persist;
 
-/// The reason why a command about a service was refused.
+/// The reason why a command about an application or an ACME client was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Persist)]
 #[repr(u8)]
 pub enum ServiceRefusal {
@@ -22,14 +22,14 @@ pub enum ServiceRefusal {
     /// Another account has the key.
     #[error("the key belongs to the ACME account {account}")]
     KeyInUse { account: AccountId } = 3,
-    /// The token admits no accounts now.
+    /// The EAB credentials can create no more accounts.
     #[error("the EAB credentials cannot create another ACME account: {why}")]
     TokenClosed { token: TokenId, why: String } = 4,
     /// The token of the account does not permit the name.
     #[error("the account may not have the name {name}")]
     NameNotPermitted {
         name: San,
-        /// The names that it may have.
+        /// The names that the account may have.
         permitted: Vec<San>,
     } = 5,
     /// The account has no valid authorization for the name.
@@ -59,7 +59,7 @@ pub enum ServiceRefusal {
     #[error("the account's EAB credentials do not permit the profile {}", .profile.name())]
     ProfileNotPermitted {
         profile: ServiceProfile,
-        /// The profiles that it permits.
+        /// The profiles that the token permits.
         permitted: Vec<ServiceProfile>,
     } = 11,
     /// A worker requests a certificate with a name that its own certificate does not have.
@@ -70,7 +70,7 @@ pub enum ServiceRefusal {
     WorkloadNotAllowed {
         workload: NodeId,
         node: NodeId,
-        /// True if a suspended rule would allow it.
+        /// True if a suspended rule would allow the workload.
         is_suspended: bool,
     } = 13,
     /// The name was removed from the worker's token or rule.
@@ -79,11 +79,11 @@ pub enum ServiceRefusal {
     /// The rule that allowed the workload on the worker was removed.
     #[error("the workload {workload} is no longer allowed on {node}")]
     WorkloadWithdrawn { workload: NodeId, node: NodeId } = 18,
-    /// The worker has reached a limit of the certificates that it requests for others.
+    /// The worker has reached a limit on the certificates that it requests for applications and workloads.
     #[error("{node} has requested too many certificates for applications")]
     TooManyDependents {
         node: NodeId,
-        /// The time from which it gets another one.
+        /// The time from which the worker gets another certificate.
         again_at: UnixTime,
     } = 14,
     /// The workload has no rule, or none with this pattern.
@@ -93,7 +93,7 @@ pub enum ServiceRefusal {
         /// The patterns of its rules.
         known: Vec<String>,
     } = 15,
-    /// An operator without the grant `admin` requests a name that no token for services permits.
+    /// An operator without the permission level `admin` requests a name that no EAB credentials permit.
     #[error("no EAB credentials permit the name {name}, so it requires the permission level admin")]
     NameNeedsAdmin {
         /// The name, or the subject.

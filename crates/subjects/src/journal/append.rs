@@ -1,5 +1,5 @@
-//! Writes the journal of withdrawals. It compares the rows that give rights before and after a command, so no command
-//! has to name its own.
+//! Writes the journal of withdrawals, such as revocations, blocks and removals. It compares the rows that give rights before
+//! and after a command, so commands do not have to declare their withdrawals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,7 @@ pub fn withdrawals(
     });
     let mut nodes: BTreeSet<&[u8]> = nodes.collect();
     let singles = single_revocations(change_set, &nodes)?;
-    // A removal is no routine, and its block may end before a restore.
+    // A blocked node is not a routine change, and its block may be removed before a restore.
     for write in change_set.rows() {
         if let Write::Put { table, key, value } = write
             && BLOCKS.suffix_of(*table, key).is_some()
@@ -80,7 +80,7 @@ pub fn withdrawals(
                 Some(Withdrawal::AdmissionRule { left: Some(is), .. }),
             ) if was.incidents == is.incidents && is_widened(change_set, &after, &name)? => None,
             (None, Some(new)) => {
-                // What is new takes nothing away, but it may cancel an entry.
+                // A new row removes no right, but it may cancel an earlier entry.
                 let counts = matches!(
                     new,
                     Withdrawal::Block { .. }
@@ -99,9 +99,9 @@ pub fn withdrawals(
             }
             (_, after) => after,
         };
-        found.extend(withdrawal.map(|one| (one.subject(), one)));
+        found.extend(withdrawal.map(|withdrawal| (withdrawal.subject(), withdrawal)));
     }
-    // A node by a rule that joins again revokes its earlier certificates. That is routine.
+    // A node that rejoins through a join rule revokes its earlier certificates. Such routine revocations are not journalled.
     let is_routine = change_set.by.is_none() && found.is_empty();
     let revocations = if is_routine { Vec::new() } else { revocations(change_set, head)? };
     let (epoch, at) = (Epoch { generation, revision: change_set.next_revision() }, change_set.at);
@@ -112,7 +112,7 @@ pub fn withdrawals(
         .collect())
 }
 
-/// Returns the company's signatures before and after `write`. They share one row.
+/// Returns the external CA's signatures before and after `write`. They share one row.
 fn signatures_in(view: &dyn View, write: &Write) -> Result<Vec<Rights>, StoreError> {
     let after: RootSignatures = match write {
         Write::Put { table, key, value } if ROOT_SIGNATURES.is(*table, key) => decode(Table::Meta, value)?,
@@ -121,11 +121,11 @@ fn signatures_in(view: &dyn View, write: &Write) -> Result<Vec<Rights>, StoreErr
     Ok(roots::signatures_on_record(view)?
         .iter()
         .chain(after.iter())
-        .map(|one| Rights::Signature(one.id()))
+        .map(|signature| Rights::Signature(signature.id()))
         .collect())
 }
 
-/// Returns true if the command has taken nothing from an admission rule. An entry would remove the rule after a restore.
+/// Returns true if the command has only widened a join rule. A journal entry would remove the rule after a restore.
 fn is_widened(change_set: &ChangeSet<'_>, after: &dyn View, name: &NodeId) -> Result<bool, StoreError> {
     let rules = rules::admission_rule(change_set.view, name)?.zip(rules::admission_rule(after, name)?);
     Ok(rules.is_some_and(|(was, is)| is.rule.includes(&was.rule, &change_set.cluster)))
@@ -152,8 +152,8 @@ fn revocations(change_set: &ChangeSet<'_>, head: &mut JournalHead) -> Result<Vec
     Ok(slots.into_iter().map(|(slot, revocations)| Withdrawal::Revocations { slot, revocations }).collect())
 }
 
-/// Returns the revocations of certificates whose nodes are not among the `changed` ones. Each may be the newest in a
-/// backup, and renew there. Nodes forget a revocation at its expiry, so it must outlast the ring buffer.
+/// Returns the revocations of certificates whose nodes are not in `changed`. Such a certificate may be a backup's newest,
+/// and could renew after a restore. Nodes drop a revocation at its expiry, so its entry must outlast the ring buffer.
 fn single_revocations(
     change_set: &ChangeSet<'_>,
     changed: &BTreeSet<&[u8]>,
@@ -176,8 +176,8 @@ fn own_slot(cert: &CertId) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|place| hash.as_bytes()[place])).max(JOURNAL_REVOCATION_SLOTS)
 }
 
-/// Returns the entry for a node that `write` revokes or replaces, or whose newest certificate it revokes. Nodes by a rule
-/// come and go, and renew only with a token. So they have none if their record is among the `changed` ones.
+/// Returns the entry for a node that `write` revokes or replaces, or whose newest certificate it revokes. Nodes of join rules
+/// are short-lived and renew only with a JWT, so they get no entry if their record is in `changed`.
 /// After a restore, an id without a record may have keys too.
 fn ended_keys(
     change_set: &ChangeSet<'_>,
@@ -193,7 +193,7 @@ fn ended_keys(
         Write::Put { table: Table::Nodes, key, value } => {
             let after: NodeRecord = decode(Table::Nodes, value)?;
             let before = NODES.raw(key).get(view)?;
-            // An approval records an earlier admission, whose own entry has the right time.
+            // An approval records an earlier enrolment, whose own entry has the right time.
             let is_new = after.admitted_at == now;
             if is_new && before.is_none() {
                 let token = after.admitted_by.map(|id| tokens::token(view, &id)).transpose()?.flatten();
@@ -223,8 +223,8 @@ fn ended_keys(
     Ok((node.role != Role::Manager && !is_routine).then_some(Withdrawal::Keys { node }))
 }
 
-/// Writes entries, each with its [`returned_by`](JournalRow::returned_by), and deletes the oldest to make room. No two have the same
-/// subject and generation. Each reaches the nodes with a revision.
+/// Writes entries, each with its [`returned_by`](JournalRow::returned_by), and deletes the oldest to make room. No two
+/// entries have the same subject and generation. Nodes receive the entries with the next revision.
 pub fn append(
     change_set: &mut ChangeSet<'_>,
     mut head: JournalHead,

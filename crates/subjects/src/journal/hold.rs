@@ -1,4 +1,4 @@
-//! Decides what the operators of a backup may do after a restore: see [`Hold`].
+//! Decides what the operators from a backup may do after a restore: see [`Hold`].
 
 use certus_pki::{CertId, Grant, NodeId, Role, SpiffeId};
 
@@ -15,7 +15,7 @@ fn hold_of<'a>(restore: &'a Restore, operator: &NodeRecord) -> Option<&'a Hold> 
     restore.hold.as_ref().filter(|hold| hold.restored_by.as_ref() != Some(&operator.identity))
 }
 
-/// Returns true if `operator` only reads until `restore` is approved.
+/// Returns true if `operator` is read-only until `restore` is approved.
 pub fn holds(restore: &Restore, operator: &NodeRecord) -> bool {
     restore.is_pending
         && operator.grant > Grant::Read
@@ -29,7 +29,7 @@ pub fn is_unconfirmed(view: &dyn View, operator: &NodeRecord) -> Result<bool, St
     let Some(hold) = hold.filter(|hold| !hold.confirmed.contains(&operator.identity)) else {
         return Ok(false);
     };
-    // A person by a rule can log in anew, so the time of her rule counts.
+    // A person can log in again through a join rule, so the time at which the rule was set counts.
     let Some(admission) = admission(view, &operator.identity)? else {
         return Ok(operator.admitted_at < hold.since);
     };
@@ -38,12 +38,12 @@ pub fn is_unconfirmed(view: &dyn View, operator: &NodeRecord) -> Result<bool, St
     let Some((_, since)) = hold.confirmed_rules.iter().find(|(name, _)| *name == record.rule.name) else {
         return Ok(false);
     };
-    // A suspension says that an intruder may have set it.
+    // A suspension means that an attacker may have set the rule.
     Ok(record.suspended_at.is_some()
         || cert(view, &operator.newest)?.is_none_or(|newest| newest.issued_at < *since))
 }
 
-/// Returns the grant with which `identity` acts now. That of an admin who [`is_unconfirmed`] is `operate`.
+/// Returns the effective permission level of `identity`. An admin who [`is_unconfirmed`] has only `operate`.
 pub fn acting_grant(view: &dyn View, identity: &SpiffeId) -> Result<Grant, StoreError> {
     let grant = grant_of(view, identity)?;
     match node(view, identity)? {
@@ -61,7 +61,7 @@ fn operators(view: &dyn View) -> Result<Vec<NodeRecord>, StoreError> {
     Ok(all)
 }
 
-/// Returns the operators that `restore` [`holds`], the highest grant first.
+/// Returns the operators that `restore` [`holds`], the highest permission level first.
 pub fn held_operators(view: &dyn View, restore: &Restore) -> Result<Vec<NodeRecord>, StoreError> {
     let mut held = operators(view)?;
     held.retain(|operator| holds(restore, operator));
@@ -69,8 +69,8 @@ pub fn held_operators(view: &dyn View, restore: &Restore) -> Result<Vec<NodeReco
     Ok(held)
 }
 
-/// Returns true for an operator's certificate from before the one that an admin has recorded after a restore. A lost command may have
-/// replaced its key, so it only reads.
+/// Returns true if an operator's certificate predates the certificate that an admin recorded after a restore. A lost command
+/// may have replaced its key, so the older certificate is read-only.
 pub fn is_before_recorded(view: &dyn View, operator: &NodeRecord, id: &CertId) -> Result<bool, StoreError> {
     if operator.newest == *id
         || operator.previous == Some(*id)
@@ -85,7 +85,7 @@ pub fn is_before_recorded(view: &dyn View, operator: &NodeRecord, id: &CertId) -
     Ok(live_certs(view, &operator.identity, own.issued_at)?.iter().any(is_later))
 }
 
-/// Returns each admin who [`is_unconfirmed`], and the admission rules that admit such admins.
+/// Returns each admin who [`is_unconfirmed`], and the join rules that enrol such admins.
 pub fn unconfirmed_admins(view: &dyn View) -> Result<(Vec<SpiffeId>, Vec<NodeId>), StoreError> {
     let Some(hold) = last_restore(view)?.and_then(|restore| restore.hold) else {
         return Ok(Default::default());
@@ -97,14 +97,14 @@ pub fn unconfirmed_admins(view: &dyn View) -> Result<(Vec<SpiffeId>, Vec<NodeId>
     Ok((admins, unconfirmed_rules(view, &hold)?))
 }
 
-/// Returns the admission rules for admins that were not set since the restore.
+/// Returns the join rules for admins that were not set since the restore.
 pub(super) fn unconfirmed_rules(view: &dyn View, hold: &Hold) -> Result<Vec<NodeId>, StoreError> {
     let rules = admission_rules(view)?.into_iter();
     let rules = rules.filter(|record| record.rule.grant == Grant::Admin && record.set_at < hold.since);
     Ok(rules.map(|record| record.rule.name).collect())
 }
 
-/// Refuses while a restore waits for its approval: the record may lack a withdrawal.
+/// Refuses while a restore waits for its approval: the database may lack a revocation, a block or a removal.
 pub(crate) fn check_approved(view: &dyn View, cluster: &ClusterState) -> Result<(), Abort> {
     match restore_of(view, cluster.epoch.generation)?.filter(|restore| restore.is_pending) {
         Some(restore) => Err(RuleRefusal::AwaitsApproval { since: restore.at }.into()),

@@ -1,4 +1,4 @@
-//! Finds the withdrawals of a subject, a rule, a token or a name that could not reach a certificate, because a restore had lost it.
+//! Finds the blocks, revocations and removals that missed a certificate because a restore had lost that certificate.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::rules::admission;
 use crate::store::{StoreError, View};
 use crate::tokens::{self, TOKENS, TokenRecord};
 
-/// Returns the revocation of a join token's holders after a restore.
+/// Returns the post-restore revocation of the nodes that enrolled with a join token.
 pub fn revoked_holders(view: &dyn View, token: &TokenId) -> Result<Option<RevokedHolders>, StoreError> {
     REVOKED_HOLDERS.at(token).get(view)
 }
@@ -34,7 +34,7 @@ pub fn first_lost_use(view: &dyn View, token: &TokenRecord) -> Result<Option<Res
     }))
 }
 
-/// Returns true if `token` could take the id `node` from its holder in the backup of `restore`.
+/// Returns true if `token` could take the id `node` from the node that has it in the backup of `restore`.
 fn could_take(
     view: &dyn View,
     token: &TokenRecord,
@@ -68,7 +68,7 @@ pub(crate) fn was_recorded_with_later(
         && certs.iter().all(|cert| at < signed_at(cert)))
 }
 
-/// Returns the active nodes that `token` may have admitted in a lost time, and that an admin has recorded without a receipt.
+/// Returns the active nodes that an admin recorded without a receipt, and whose lost enrolment may have used `token`.
 pub fn possible_holders(view: &dyn View, token: &TokenRecord) -> Result<Vec<NodeRecord>, StoreError> {
     let mut found = Vec::new();
     let Some(restore) = first_lost_use(view, token)? else { return Ok(found) };
@@ -88,7 +88,7 @@ pub fn possible_holders(view: &dyn View, token: &TokenRecord) -> Result<Vec<Node
     Ok(found)
 }
 
-/// Returns a token whose holders were revoked, and which may have given `node` a lost certificate from `issued_at`.
+/// Returns a join token whose nodes were revoked, and which may have given `node` a lost certificate at `issued_at`.
 pub fn possible_revoked_token(
     view: &dyn View,
     node: &SpiffeId,
@@ -109,14 +109,14 @@ pub fn possible_revoked_token(
     Ok(None)
 }
 
-/// Returns true if the certificate on record is revoked, and a receipt shows that another token or a rule has admitted the id since.
+/// Returns true if the recorded certificate is revoked, and a receipt shows a later enrolment by another token or a rule.
 pub(crate) fn has_lost_successor(
     view: &dyn View,
     worker: &NodeRecord,
     now: UnixTime,
 ) -> Result<bool, StoreError> {
     let is_of_successor = |receipt: &Receipt| match &receipt.origin {
-        CertOrigin::Token { token, .. } => token.as_ref().map(|(own, _)| own.token) != worker.admitted_by,
+        CertOrigin::Token { token, .. } => token.as_ref().map(|(record, _)| record.token) != worker.admitted_by,
         CertOrigin::Rule(_) => true,
         CertOrigin::Program(_) | CertOrigin::Workload(_) => false,
     };
@@ -124,8 +124,8 @@ pub(crate) fn has_lost_successor(
         && receipts(view, Some(&worker.identity), now)?.iter().any(is_of_successor))
 }
 
-/// Returns the time and the reason of a withdrawal of the keys of `node` that came after `issued_at`, and that neither its
-/// record nor a block shows: the id may have joined again, but that gives no certificate back.
+/// Returns when and why the keys of `node` were revoked or replaced after `issued_at`, if neither its record nor a block
+/// shows that. The id may have joined again, but its earlier certificates stay invalid.
 pub fn past_withdrawal(
     view: &dyn View,
     node: &SpiffeId,
@@ -140,7 +140,7 @@ pub fn past_withdrawal(
     if let Some(entry) = ended.iter().find(|entry| entry.epoch.generation != generation) {
         return Ok(Some((entry.at, Reason::Superseded)));
     }
-    // An entry may also be for one recorded certificate. In this generation, the history tells them apart.
+    // An entry may also concern only one recorded certificate. In this generation, the history distinguishes the two cases.
     let (history, mut found) = (History::of(view)?, BTreeMap::new());
     for change in history.changes(Topic::BlockEnd(Some(&BlockTarget::Id(node.clone()))))? {
         if let Event::LifeCycle(LifeCycleEvent::BlockEnded { block }) = change.event {
@@ -153,8 +153,8 @@ pub fn past_withdrawal(
     Ok(found.into_values().find(|(at, _)| issued_at < *at))
 }
 
-/// Returns the reason to revoke a worker's certificate, if its subject was blocked or its rule or token revoked since it was
-/// issued, or if its rule had been withdrawn before that, unknown to the managers.
+/// Returns the reason to revoke a worker's certificate if its subject was blocked, or its rule or token revoked, after the
+/// issuance. The same applies if its rule was withdrawn earlier, but a restore had hidden that from the issuing managers.
 pub fn withdrawn_origin(view: &dyn View, receipt: &Receipt) -> Result<Option<Reason>, StoreError> {
     let admission = match &receipt.origin {
         CertOrigin::Rule(admission) => admission,
@@ -183,8 +183,8 @@ pub fn withdrawn_origin(view: &dyn View, receipt: &Receipt) -> Result<Option<Rea
     Ok(is_revoked.then_some(Reason::PrivilegeWithdrawn))
 }
 
-/// Returns true if the workload of a certificate, or a name of its program, was withdrawn by managers that did not know
-/// the certificate, or unknown to those that have issued it. `token` has admitted its worker.
+/// Returns true if a certificate's workload or SAN was removed, either by managers that did not know the certificate, or
+/// unknown to the managers that issued it. `token` is the join token of the certificate's worker.
 pub fn is_dependent_withdrawn(
     view: &dyn View,
     receipt: &Receipt,
@@ -214,13 +214,13 @@ pub fn is_dependent_withdrawn(
         let is_later = receipt.generation < entry.epoch.generation;
         let (revokes, refuses) = match (&entry.withdrawal, &receipt.origin) {
             (Withdrawal::WorkloadRule { left: None, .. }, _) => (true, true),
-            // It was allowed again after a withdrawal. A suspension revokes nothing, but would have refused the request.
+            // A rule without incidents was removed and allowed again. A suspension revokes nothing, but refuses requests.
             (Withdrawal::WorkloadRule { left: Some(left), .. }, _) => {
                 (left.incidents.is_empty(), !left.incidents.is_empty())
             }
             (Withdrawal::Token { token, gives, .. }, CertOrigin::Program(names)) => {
                 let lacks_name = !has_all(&gives.names, names);
-                // A token also lacks the names whose addition was lost. Only the history tells them from removed ones.
+                // A token also lacks SANs whose addition was lost. Only the history distinguishes them from removed SANs.
                 let row = row(view, &entry.withdrawal.subject(), entry.epoch.generation)?;
                 let is_audit_lost = row.is_some_and(|row| row.returned_by.is_some());
                 (
@@ -241,7 +241,7 @@ fn has_all(given: &[San], names: &[San]) -> bool {
     names.iter().all(|name| is_for(given, name))
 }
 
-/// Returns true if a command has taken one of `own` from the token `id` since the certificate was issued.
+/// Returns true if a command has removed one of the SANs `own` from the token `id` since the certificate was issued.
 fn was_removed(view: &dyn View, id: &TokenId, own: &[San], receipt: &Receipt) -> Result<bool, StoreError> {
     let mut before = nodes::node(view, &receipt.node)?.map(|worker| worker.sans).unwrap_or_default();
     let mut found = false;
@@ -255,7 +255,7 @@ fn was_removed(view: &dyn View, id: &TokenId, own: &[San], receipt: &Receipt) ->
     Ok(found)
 }
 
-/// Returns the receipts for the certificates of programs with the name `name`, or of the workload `workload/NAME`.
+/// Returns the receipts for application certificates with the SAN `name`, or for the workload `workload/NAME`.
 pub fn receipts_called(view: &dyn View, name: &str, now: UnixTime) -> Result<Vec<Receipt>, StoreError> {
     let mut all = receipts(view, None, now)?;
     all.retain(|receipt| match &receipt.origin {
@@ -266,7 +266,7 @@ pub fn receipts_called(view: &dyn View, name: &str, now: UnixTime) -> Result<Vec
     Ok(all)
 }
 
-/// Returns the names that a restore has taken from `token`: its workers have them, and valid certificates of programs need them.
+/// Returns the SANs that `token` lost in a restore, but that its workers have and valid application certificates need.
 pub fn lost_names(view: &dyn View, token: &TokenId, now: UnixTime) -> Result<Vec<San>, StoreError> {
     let mut lost = Vec::new();
     let (Some(given), Some(_)) = (tokens::token(view, token)?, last_restore(view)?) else {
@@ -304,7 +304,7 @@ fn was_lost_for(view: &dyn View, receipt: &Receipt, entry: &JournalEntry) -> Res
             .is_some_and(|(row, next)| row.returned_by.is_some() && row.position > next.from.revision))
 }
 
-/// Returns true if the rule of `entry` has given the certificate in a later generation, which may have lost that entry.
+/// Returns true if the certificate was issued through the rule of `entry` in a later generation, which may have lost `entry`.
 pub fn is_by_revived_rule(receipt: &Receipt, entry: &JournalEntry) -> bool {
     let (CertOrigin::Rule(admission), Withdrawal::AdmissionRule { name, .. }) =
         (&receipt.origin, &entry.withdrawal)

@@ -23,7 +23,7 @@ use crate::tokens::{terms, token};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Waiting {
     pub admission_rules: Vec<NodeId>,
-    /// The rules for workloads.
+    /// The workload rules.
     pub workload_rules: Vec<WorkloadRule>,
     /// The ACME accounts.
     pub accounts: Vec<AccountId>,
@@ -38,7 +38,7 @@ pub fn complete_from(view: &dyn View) -> Result<Option<Epoch>, StoreError> {
     Ok(head(view)?.map(|head| head.complete_from))
 }
 
-/// Calls `each` for the entries that came on record after `revision`, oldest first, until it returns false.
+/// Calls `each` for the entries that were recorded after `revision`, oldest first, until it returns false.
 pub(super) fn walk_after(
     view: &dyn View,
     revision: u64,
@@ -52,7 +52,7 @@ pub(super) fn walk_after(
     Ok(())
 }
 
-/// Returns the entries that came on record after `revision`, oldest first.
+/// Returns the entries that were recorded after `revision`, oldest first.
 pub fn after(view: &dyn View, revision: u64) -> Result<Vec<JournalRow>, StoreError> {
     let mut rows = Vec::new();
     walk_after(view, revision, |row| {
@@ -64,7 +64,7 @@ pub fn after(view: &dyn View, revision: u64) -> Result<Vec<JournalRow>, StoreErr
 
 /// Returns the last entry of each generation for one subject.
 pub fn about(view: &dyn View, subject: &Sha256) -> Result<Vec<JournalEntry>, StoreError> {
-    // Earlier versions have found no entry of such a subject.
+    // Versions before `safe-defaults` found no entry for a subject hash that ends in 0xff.
     if subject.as_bytes().ends_with(&[u8::MAX]) && !uses(view, Feature::SafeDefaults)? {
         return Ok(Vec::new());
     }
@@ -75,7 +75,7 @@ pub fn row(view: &dyn View, subject: &Sha256, generation: u64) -> Result<Option<
     JOURNAL.at((subject, generation)).get(view)
 }
 
-/// Returns true if the record has lost the command of `entry`, and has no later word on its subject from then.
+/// Returns true if the database has lost the command of `entry`, and has no later entry for that subject and generation.
 pub fn lacks(view: &dyn View, entry: &JournalEntry) -> Result<bool, StoreError> {
     let is_on_record = |end: &Epoch| end.generation == entry.epoch.generation && entry.epoch <= *end;
     if ends_on_record(view, entry.epoch)?.iter().any(is_on_record) {
@@ -87,7 +87,7 @@ pub fn lacks(view: &dyn View, entry: &JournalEntry) -> Result<bool, StoreError> 
     Ok(known.entry.epoch < entry.epoch || known.entry != *entry && may_be_uncommitted(view, &known)?)
 }
 
-/// Returns true if the lost managers may have replaced the command of `row`. Its epoch then orders nothing.
+/// Returns true if the lost managers may have overwritten the command of `row`. Its epoch then cannot be used for ordering.
 fn may_be_uncommitted(view: &dyn View, row: &JournalRow) -> Result<bool, StoreError> {
     let ended_by =
         restores(view)?.into_iter().find(|restore| restore.from.generation == row.entry.epoch.generation);
@@ -101,8 +101,8 @@ fn last_committed(view: &dyn View, restore: &Restore) -> Result<Epoch, StoreErro
     Ok(last.map_or(restore.from, |last| last.epoch))
 }
 
-/// Puts first the ids that workers have lost: a block of the former subject would otherwise revoke its successor.
-/// Installed signatures precede those that they renew, or chains would not lead to the company for a moment.
+/// Sorts first the ids that workers have lost: a block of the previous subject would otherwise revoke its successor.
+/// Installed signatures precede the signatures that they renew, or chains would briefly not lead to the external root CA.
 pub fn sort_for_recovery(entries: &mut [JournalEntry]) {
     entries.sort_by_key(|entry| match &entry.withdrawal {
         Withdrawal::Id { node, .. } => node.role != Role::Worker,
@@ -111,7 +111,7 @@ pub fn sort_for_recovery(entries: &mut [JournalEntry]) {
     });
 }
 
-/// Returns the last epoch on record of each generation, for a node that has come as far as `reached`.
+/// Returns the last recorded epoch of each generation, for a node that has come as far as `reached`.
 pub fn ends_on_record(view: &dyn View, reached: Epoch) -> Result<Vec<Epoch>, StoreError> {
     let current = match restored_copy(view, reached)? {
         Some(copy) => copy.known,
@@ -125,7 +125,7 @@ pub fn restores(view: &dyn View) -> Result<Vec<Restore>, StoreError> {
     RESTORES.span().all(view)
 }
 
-/// Returns the restores and recoveries from before which a certificate can still be valid, oldest first.
+/// Returns the restores and recoveries so recent that a certificate from before them can still be valid, oldest first.
 pub fn recent_restores(view: &dyn View, now: UnixTime) -> Result<Vec<Restore>, StoreError> {
     let mut restores = restores(view)?;
     if let Some(cluster) = cluster::cluster_state(view)? {
@@ -147,26 +147,26 @@ pub fn last_restore(view: &dyn View) -> Result<Option<Restore>, StoreError> {
     restore_of(view, epoch(view)?.generation)
 }
 
-/// Returns true from a recovery until an operator has repeated what it may have lost.
+/// Returns true after a recovery, until an operator has repeated the changes that the recovery may have lost.
 pub fn is_recovered(view: &dyn View) -> Result<bool, StoreError> {
     Ok(open_tasks(view)?.iter().any(|open| open.task == Task::RepeatLost && open.cause == Cause::Recovery))
 }
 
-/// Returns true if a journal that goes from `complete_from` to `reached` has no gap since the data of `restore`. One from a
-/// later generation may lack the end of the lost one.
+/// Returns true if a journal that spans `complete_from` to `reached` has no gap since the data of `restore`. A journal from
+/// a later generation may lack the end of the lost generation.
 pub fn covers(
     view: &dyn View,
     restore: &Restore,
     complete_from: Epoch,
     reached: Epoch,
 ) -> Result<bool, StoreError> {
-    // A recovery before the approval has taken over the time of the backup.
-    let first = restores(view)?.into_iter().find(|one| one.data_at == restore.data_at && one.is_pending);
+    // A recovery during a pending restore inherits the time of the backup.
+    let first = restores(view)?.into_iter().find(|other| other.data_at == restore.data_at && other.is_pending);
     let from = last_committed(view, first.as_ref().unwrap_or(restore))?;
     Ok(complete_from <= from && reached.generation <= from.generation)
 }
 
-/// Returns the receipt for a certificate that `worker` has got for itself or for others; `None` for any other.
+/// Returns the receipt for a certificate that `worker` got for itself, an application or a workload; otherwise `None`.
 pub fn receipt_for(view: &dyn View, worker: &SpiffeId, id: &CertId) -> Result<Option<Receipt>, StoreError> {
     let generation = epoch(view)?.generation;
     let receipt = |issued_at, not_after, origin| Receipt {
@@ -189,7 +189,7 @@ pub fn receipt_for(view: &dyn View, worker: &SpiffeId, id: &CertId) -> Result<Op
     let Some((record, cert)) = record.zip(cert(view, id)?) else { return Ok(None) };
     let origin = match (admission(view, worker)?, record.admitted_by) {
         (Some(admission), _) => {
-            // A certificate from before a restore was not given by a rule that this restore has revived.
+            // A certificate from before a restore was not issued through a rule that this restore has revived.
             let next = restores(view)?.into_iter().find(|restore| signed_at(&cert) < restore.at);
             let generation = next.map_or(generation, |restore| restore.from.generation);
             return Ok(Some(Receipt {
@@ -209,7 +209,7 @@ pub fn receipt_for(view: &dyn View, worker: &SpiffeId, id: &CertId) -> Result<Op
     Ok(Some(receipt(cert.issued_at, cert.not_after, origin)))
 }
 
-/// Returns true if only this receipt knows of a valid certificate.
+/// Returns true if the receipt's certificate is valid, and the database has neither the certificate nor the receipt.
 pub fn lacks_receipt(view: &dyn View, receipt: &Receipt, now: UnixTime) -> Result<bool, StoreError> {
     Ok(is_unrecorded(view, receipt, now)? && recorded_receipt(view, &receipt.node, &receipt.cert)?.is_none())
 }
@@ -230,7 +230,7 @@ pub fn recorded_receipt(
     RECEIPTS.at((Slash(worker), id)).get(view)
 }
 
-/// Returns the receipts of one worker or of all, for the valid certificates that are on no other record.
+/// Returns the receipts of one worker or of all workers, for valid certificates that are not otherwise recorded.
 pub(crate) fn receipts(
     view: &dyn View,
     worker: Option<&SpiffeId>,
@@ -245,19 +245,19 @@ pub(crate) fn receipts(
     Ok(all)
 }
 
-/// Returns true if a worker has returned the receipt of a certificate that is on no other record.
+/// Returns true if a worker has reported the receipt of a certificate that is not otherwise recorded.
 pub fn has_receipts(view: &dyn View, worker: &SpiffeId) -> Result<bool, StoreError> {
     Ok(!receipts(view, Some(worker), UnixTime::default())?.is_empty())
 }
 
-/// Returns true if a worker has joined after the backup, as its receipts show, and was not withdrawn.
+/// Returns true if a worker joined after the backup, as its receipts show, and was not blocked, revoked or replaced.
 pub fn is_known_by_receipt(view: &dyn View, worker: &SpiffeId) -> Result<bool, StoreError> {
     let is_withdrawn = block(view, &BlockTarget::Id(worker.clone()))?.is_some()
         || !about(view, &Withdrawal::Keys { node: worker.clone() }.subject())?.is_empty();
     Ok(node(view, worker)?.is_none() && !is_withdrawn && has_receipts(view, worker)?)
 }
 
-/// Returns true if a receipt or the node's record says by which right it has the unrecorded certificate `id`.
+/// Returns true if a receipt or the node's record shows what authorized the unrecorded certificate `id`.
 pub fn is_origin_known(view: &dyn View, holder: &SpiffeId, id: &CertId) -> Result<bool, StoreError> {
     if recorded_receipt(view, holder, id)?.is_some() || admission(view, holder)?.is_some() {
         return Ok(true);
@@ -268,8 +268,8 @@ pub fn is_origin_known(view: &dyn View, holder: &SpiffeId, id: &CertId) -> Resul
     Ok(revocation(view, &record.newest)?.is_none())
 }
 
-/// Returns true if a token or a rule has admitted the holder of `id` after the backup, and the receipt is from another restore or
-/// recovery that is lost too. An operator who was removed may have made that token, and that rule may have been withdrawn.
+/// Returns true if a token or a rule enrolled the owner of `id` after the backup, and the receipt is from another restore or
+/// recovery that is also lost. A removed operator may have created that token, and that rule may have been withdrawn.
 pub fn is_from_lost_restore(view: &dyn View, holder: &SpiffeId, id: &CertId) -> Result<bool, StoreError> {
     let Some(Receipt { origin, generation, .. }) = recorded_receipt(view, holder, id)? else {
         return Ok(false);
@@ -283,16 +283,16 @@ pub fn is_from_lost_restore(view: &dyn View, holder: &SpiffeId, id: &CertId) -> 
     };
     let restores = restores(view)?;
     let is_on_record =
-        restores.iter().any(|one| one.from.generation == generation || one.generation == generation);
+        restores.iter().any(|restore| restore.from.generation == generation || restore.generation == generation);
     Ok(is_new && !is_on_record)
 }
 
-/// Returns true if a worker has returned all that it has kept to the managers of `generation`.
+/// Returns true if a worker has reported everything that it has kept to the managers of `generation`.
 pub fn has_returned(view: &dyn View, worker: &SpiffeId, generation: u64) -> Result<bool, StoreError> {
     RETURNED.at((generation, worker)).exists(view)
 }
 
-/// Returns true for a worker from before `restore` that has returned nothing since, and whose certificate is not revoked.
+/// Returns true for a worker from before `restore` that has not reported since, and whose certificate is not revoked.
 fn is_awaited(view: &dyn View, restore: &Restore, node: &NodeRecord) -> Result<bool, StoreError> {
     Ok((node.identity.role, node.state) == (Role::Worker, NodeState::Active)
         && node.admitted_at <= restore.data_at
@@ -300,7 +300,7 @@ fn is_awaited(view: &dyn View, restore: &Restore, node: &NodeRecord) -> Result<b
         && revocation(view, &node.newest)?.is_none())
 }
 
-/// Returns the workers from before `restore` that have returned nothing since, and whose certificates are not revoked.
+/// Returns the workers from before `restore` that have not reported since, and whose certificates are not revoked.
 pub fn not_returned(view: &dyn View, restore: &Restore) -> Result<Vec<SpiffeId>, StoreError> {
     let mut all = Vec::new();
     for worker in active_of_role(view, Role::Worker)? {
@@ -309,7 +309,7 @@ pub fn not_returned(view: &dyn View, restore: &Restore) -> Result<Vec<SpiffeId>,
     Ok(all)
 }
 
-/// Returns the trusted roots that a lost command had ended, each with true if its key was stolen.
+/// Returns the trusted roots that a lost command had removed, each with true if its key was compromised.
 pub fn returned_roots(view: &dyn View) -> Result<Vec<(Sha256, bool)>, StoreError> {
     let mut returned = Vec::new();
     for root in roots::all_roots(view)?.into_iter().filter(|root| root.active).map(|root| root.key_hash) {
@@ -336,7 +336,7 @@ pub fn waiting(view: &dyn View, now: UnixTime) -> Result<Waiting, StoreError> {
     Ok(waiting)
 }
 
-/// Returns the time at which a certificate was signed. It may have come on record much later.
+/// Returns the time at which a certificate was signed. The certificate may have been recorded much later.
 pub fn signed_at(record: &CertRecord) -> UnixTime {
     Certificate::from_der(&record.der).map_or(record.issued_at, |leaf| leaf.not_before.plus(BACKDATE))
 }

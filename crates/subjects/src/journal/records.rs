@@ -15,101 +15,101 @@ use crate::roots::RootSignature;
 use crate::rules::{Admission, TokenSubject};
 use crate::tokens::{IpRange, Terms, TokenRecord};
 
-/// The most that one subject may do after a command. A restored cluster lowers its own record to this, and never raises
-/// it. So a later entry that gives a right back only cancels the earlier one.
+/// The upper bound on one subject's rights after a command. A restored cluster lowers the recorded rights to this bound, and
+/// never raises them. So a later entry that gives a right back only cancels the earlier entry.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[repr(u8)]
 pub enum Withdrawal {
-    /// A block was set or ended.
+    /// A block was set or removed.
     Block {
         target: BlockTarget,
-        /// `None` if it has ended.
+        /// `None` if the block was removed.
         block: Option<Block>,
     } = 1,
-    /// The keys that a node had until then renew no more. Its revocations end with its certificates, but an expired
-    /// certificate can renew.
+    /// The keys that a node had until then can no longer renew. Revocations are not enough: they expire with their
+    /// certificates, but an expired certificate can renew.
     Keys { node: SpiffeId } = 2,
     /// The subject of a rule has lost an id to another party, or has got it back.
     Id {
         node: SpiffeId,
         subject: TokenSubject,
-        /// False if it has got the id back.
+        /// False if the subject has got the id back.
         is_lost: bool,
     } = 15,
-    /// One client gets user names, so logins by another, or with fewer scopes, cannot prove that they have none.
+    /// An OIDC client receives user names, so logins by another client or with fewer scopes cannot prove that they have none.
     UserNames {
         /// The client and the claims.
         source: NameSource,
     } = 16,
     /// An operator's grant was changed.
     Grant { node: SpiffeId, grant: Grant } = 3,
-    /// An admission rule was removed, changed or suspended.
+    /// A join rule was removed, changed or suspended.
     AdmissionRule {
         name: NodeId,
-        /// `None` if it was removed.
+        /// `None` if the rule was removed.
         left: Option<Remainder>,
     } = 4,
-    /// A rule for a workload was removed or suspended.
+    /// A workload rule was removed or suspended.
     WorkloadRule {
         workload: NodeId,
         /// The pattern of workers.
         nodes: String,
-        /// `None` if it was removed.
+        /// `None` if the rule was removed.
         left: Option<Remainder>,
     } = 5,
-    /// An ACME account was ended or suspended, or has replaced its key.
+    /// An ACME account was deactivated or suspended, or has replaced its key.
     Account {
         account: AccountId,
-        /// `None` if it has ended.
+        /// `None` if the account was deactivated.
         left: Option<Remainder>,
     } = 6,
-    /// A token of either kind was revoked, or gives less.
+    /// A join token or EAB credentials were revoked, or permit less.
     Token {
         token: TokenId,
-        /// True if it was revoked, which ends the accounts of a token for services.
+        /// True if the token was revoked. Revoking EAB credentials also disables their accounts.
         is_revoked: bool,
-        /// What it gives to its holders.
+        /// What the token permits to its nodes or accounts.
         gives: Allowance,
     } = 7,
-    /// The holders of a join token were revoked by managers that may not have known all of them.
+    /// The nodes that enrolled with a join token were revoked by managers that may not have known all of them.
     Holders {
-        /// The token, without its names. An older backup lacks it.
+        /// The token, without its SANs. An older backup lacks the token.
         token: Box<TokenRecord>,
         /// The reason for their revocation.
         reason: Reason,
-        /// The author, whom the command has spared.
+        /// The author of the command, who was not revoked.
         by: SpiffeId,
     } = 20,
-    /// The settings that limit every holder were changed.
+    /// The cluster-wide settings for certificates were changed.
     Settings {
         leaf_lifetime: Lifetime,
-        /// That of operators' certificates.
+        /// The lifetime of operators' certificates.
         operator_lifetime: Lifetime,
         /// The time in which an expired worker may renew.
         recover_within: Lifetime,
         /// True if the subjects of nodes have their role.
         has_role: bool,
     } = 8,
-    /// An adopted CA was distrusted.
+    /// An imported CA was distrusted.
     AdoptedCa {
-        /// The hash of the root that is adopted now, if one is.
+        /// The hash of the root that is imported now, if any.
         root: Option<Sha256>,
     } = 9,
-    /// The root was replaced. Nothing can repeat that, so an admin is told.
+    /// The root was replaced. A restored cluster cannot repeat that, so an admin is notified.
     Root {
         /// The key of the root that signs.
         signing: Sha256,
     } = 10,
-    /// The trust in a root has ended.
+    /// A root was removed from the trust bundle.
     RootEnded {
         root: Sha256,
-        /// True if it was replaced as compromised.
+        /// True if the root was replaced as compromised.
         is_stolen: bool,
     } = 11,
-    /// A company's signature was installed, with its name constraints, or was renewed or removed. No node trusts it.
+    /// An external CA's signature was installed, with its name constraints, or was renewed or removed. No node trusts it.
     Signature {
         signature: RootSignature,
-        /// False if it was renewed or removed.
+        /// False if the signature was renewed or removed.
         is_installed: bool,
     } = 17,
     /// All signatures were removed, also those that a restore had lost.
@@ -117,11 +117,11 @@ pub enum Withdrawal {
         /// The epoch of the removal.
         epoch: Epoch,
     } = 19,
-    /// The company has revoked a signature.
+    /// The external CA has revoked a signature.
     SignatureRevoked {
         /// The fingerprint of its certificate.
         id: Sha256,
-        /// False if the admin who said so was compromised.
+        /// False if the admin who reported the revocation was compromised.
         is_revoked: bool,
     } = 18,
     /// An issuer was distrusted.
@@ -130,7 +130,7 @@ pub enum Withdrawal {
         /// True if the root's key was online. A backup may say otherwise.
         had_root_key: bool,
     } = 12,
-    /// A root has signed an issuer. That withdraws nothing, but the root's CRL can list only the serials that it knows.
+    /// A root has signed an issuer. This removes no right, but the root's CRL can only list known serials.
     Signed {
         issuer: Sha256,
         /// The key of its manager's oldest issuer. Ids and member numbers can repeat after a restore.
@@ -139,7 +139,7 @@ pub enum Withdrawal {
     } = 21,
     /// Certificates of any kind were revoked. The newest revocations fill a ring buffer, so that they displace no other entry.
     Revocations {
-        /// The entry's place in that buffer. A node's earlier certificate also has a slot of its own, beyond it.
+        /// The entry's place in the ring buffer. A node's earlier certificate also gets its own slot, beyond the buffer.
         slot: u64,
         revocations: Vec<Revocation>,
     } = 13,
@@ -274,7 +274,7 @@ impl fmt::Display for Withdrawal {
             }
             Withdrawal::Revocations { revocations, .. } => {
                 let serials: Vec<String> =
-                    revocations.iter().map(|one| one.cert.serial.to_string()).collect();
+                    revocations.iter().map(|revocation| revocation.cert.serial.to_string()).collect();
                 write!(f, "certificates were revoked: {}", serials.join(", "))
             }
             Withdrawal::Report { report, .. } => {
@@ -285,7 +285,7 @@ impl fmt::Display for Withdrawal {
     }
 }
 
-/// The revocations and distrusted issuers that a worker enforces, and that the record lacks after a restore. It can lie.
+/// The revocations and distrusted issuers that a worker enforces, but the database lacks after a restore. The worker may lie.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Report {
     /// The worker.
@@ -293,7 +293,7 @@ pub struct Report {
     pub revocations: Vec<Revocation>,
     /// The issuers.
     pub distrusted: Vec<IssuerRef>,
-    /// True if it came before the approval, or within one certificate lifetime of the restore. Then the CRLs have its revocations.
+    /// True if reported before the approval, or within one leaf lifetime of the restore. The CRLs then list the revocations.
     pub is_listed: bool,
 }
 
@@ -303,12 +303,12 @@ impl Report {
         Sha256::of(format!("report {slot}").as_bytes())
     }
 
-    /// Returns the number of its withdrawals.
+    /// Returns the number of revocations and distrusted issuers.
     pub(crate) fn count(&self) -> usize {
         self.revocations.len() + self.distrusted.len()
     }
 
-    /// Returns its withdrawals.
+    /// Returns the revocations and distrusted issuers.
     pub fn kept(&self) -> KeptTrust {
         KeptTrust::default()
             .with_revocations(self.revocations.clone())
@@ -319,18 +319,18 @@ impl Report {
 /// A rule or an account that still exists.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Remainder {
-    /// The hash of an admission rule, or of an account's key.
+    /// The hash of a join rule, or of an account's key.
     pub content: Option<Sha256>,
-    /// The name and the time of each incident that suspends it.
+    /// The name and the time of each incident that suspends the rule or account.
     pub incidents: Vec<(String, UnixTime)>,
 }
 
-/// What a token gives to the holders that it has admitted.
+/// What a token permits to the nodes or accounts that have enrolled with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Persist)]
 pub struct Allowance {
     pub terms: Terms,
     pub names: Vec<San>,
-    /// Its IP ranges.
+    /// The permitted IP ranges.
     pub ranges: Vec<IpRange>,
 }
 
@@ -340,19 +340,19 @@ pub struct Allowance {
 pub struct JournalEntry {
     /// The epoch of the command.
     pub epoch: Epoch,
-    /// Its time.
+    /// The time of the command.
     pub at: UnixTime,
     pub withdrawal: Withdrawal,
 }
 
-/// An entry on record.
+/// A journal entry in the database.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x66)]
 pub struct JournalRow {
     pub entry: JournalEntry,
-    /// The revision at which it came on record.
+    /// The revision at which the entry was recorded.
     pub position: u64,
-    /// The node that has returned it, or the entry that it follows from, if it changed the record or needs an admin.
+    /// The node that reported this entry or its cause. Set only if the entry changed the database or needs an admin.
     pub returned_by: Option<SpiffeId>,
 }
 
@@ -367,7 +367,7 @@ pub struct JournalHead {
     pub revocations: u64,
 }
 
-/// The managers' statement on a certificate, which the worker that got it keeps.
+/// The managers' statement about a certificate. The worker that got the certificate keeps the receipt.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x68, fixed(issued_at, not_after))]
 pub struct Receipt {
@@ -376,30 +376,30 @@ pub struct Receipt {
     /// The certificate.
     pub cert: CertId,
     pub issued_at: UnixTime,
-    /// Its expiry.
+    /// The certificate's expiry.
     pub not_after: UnixTime,
-    /// The right by which it was issued.
+    /// What authorized the issuance.
     pub origin: CertOrigin,
-    /// The generation of the manager that made the receipt; for a certificate by a rule, of the one that signed it.
+    /// The generation of the manager that made the receipt or, for a join rule's certificate, that signed the certificate.
     pub generation: u64,
 }
 
-/// The right by which a worker has got a certificate.
+/// What authorized a worker to get a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[repr(u8)]
 pub enum CertOrigin {
-    /// Its own, and a join token has admitted it.
+    /// The worker's own certificate; the worker enrolled with a join token.
     Token {
         /// The time of that join.
         admitted_at: UnixTime,
-        /// The token and its terms; `None` if an approval after a restore has admitted it.
+        /// The token and its terms; `None` if an approval after a restore has enrolled the worker.
         token: Option<(TokenRecord, Terms)>,
     } = 1,
-    /// Its own, and a rule has admitted it.
+    /// The worker's own certificate; the worker enrolled through a join rule.
     Rule(Admission) = 2,
-    /// That of a program with these names.
+    /// The certificate of an application with these SANs.
     Program(Vec<San>) = 3,
-    /// That of this workload.
+    /// The certificate of this workload.
     Workload(NodeId) = 4,
 }
 
@@ -417,13 +417,13 @@ pub struct LastCommitted {
     pub epoch: Epoch,
 }
 
-/// The revocation of a join token's holders after a restore.
+/// The post-restore revocation of the nodes that enrolled with a join token.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x73, fixed(at))]
 pub struct RevokedHolders {
     pub reason: Reason,
     pub by: SpiffeId,
-    /// The time of the command. No holder has a later certificate.
+    /// The time of the command. None of the token's nodes has a later certificate.
     pub at: UnixTime,
 }
 
@@ -431,48 +431,48 @@ pub struct RevokedHolders {
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x69, events(at, data_at, hold, salted))]
 pub struct Restore {
-    /// The last epoch that its data had.
+    /// The last epoch in the restored data.
     pub from: Epoch,
-    /// The generation that it began.
+    /// The generation that the restore began.
     pub generation: u64,
-    /// Its time.
+    /// The time of the restore.
     pub at: UnixTime,
     /// The time of the backup, or of the last change that a recovered manager had.
     pub data_at: UnixTime,
-    /// True until an admin approves it. Meanwhile nothing admits by itself. A recovery does not wait.
+    /// True until an admin approves the restore. Meanwhile rules and ACME accounts are suspended. A recovery does not wait.
     pub is_pending: bool,
     /// The revision of the last approval, or of the restore.
     pub approved_revision: u64,
     /// True for a drill, which serves no node of the real cluster and calls nobody.
     pub is_drill: bool,
-    /// The managers of its data, each with its address.
+    /// The managers in the restored data, each with its address.
     pub former: Vec<(SpiffeId, String)>,
-    /// The nodes that know the most of the lost time, the best first.
+    /// The nodes that know the most about the lost period, the best first.
     pub witnesses: Vec<Witness>,
     /// The operators that wait; `None` after a drill, and for a backup without a journal.
     pub hold: Option<Hold>,
-    /// The time at which a returned entry first added a salt, and the number of salts before that.
+    /// The time at which a reported entry first added a salt, and the number of salts before that.
     pub salted: Option<(UnixTime, u64)>,
-    /// The operators who have made changes with rights that were withdrawn, since the last approval, and the present managers
-    /// that have joined by those rights.
+    /// The operators who have used withdrawn rights to make changes since the last approval, and the current managers
+    /// that have joined through those rights.
     pub misused_by: Vec<SpiffeId>,
 }
 
-/// Keeps operators from changes after a restore, because one of them may have been removed since the backup.
+/// Prevents operators from making changes after a restore, because one of them may have been removed since the backup.
 ///
-/// All only read until the approval. An admin then has the grant `operate` until another one confirms her: an admin can take over
-/// the managers, and no later entry undoes that.
+/// All operators are read-only until the approval. An admin then has the permission level `operate` until another admin
+/// confirms them, because an admin can take over the managers, and no later journal entry undoes that.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Hold {
-    /// The time of the restore. It holds the operators and the admission rules from before.
+    /// The time of the restore. The hold applies to older operators and join rules.
     pub since: UnixTime,
     /// The operator who had the backup and its passphrase, and does not wait.
     pub restored_by: Option<SpiffeId>,
-    /// The time from which withdrawals may be lost, if workers were still away, or lost changes not repeated, at a later restore or recovery.
+    /// Since when withdrawals may be lost, if a later restore or recovery found workers missing or lost changes unrepeated.
     pub earlier_gap: Option<UnixTime>,
     /// The admins whose grant an admin has confirmed.
     pub confirmed: Vec<SpiffeId>,
-    /// The admission rules with admins that were set again, each with the first such time. A later login confirms its admin.
+    /// The join rules for admins that were set again, each with the first such time. A later login confirms its admin.
     pub confirmed_rules: Vec<(NodeId, UnixTime)>,
 }
 
@@ -483,22 +483,22 @@ impl Times for Hold {
     }
 }
 
-/// A node that has returned its journal.
+/// A node that has reported its journal.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct Witness {
     pub node: SpiffeId,
-    /// The time at which it last heard from the lost managers.
+    /// The time at which the node last heard from the lost managers.
     pub heard_at: UnixTime,
     /// False if its journal may have a gap since the backup.
     pub is_complete: bool,
 }
 
 impl Restore {
-    /// The number of witnesses on record.
+    /// The maximum number of recorded witnesses.
     const WITNESSES_MAX: usize = 5;
 
-    /// Returns the salts with which a refused worker's entries are checked. The entry for a theft adds one, and the worker
-    /// has a minute to return its other entries. Until then, the thief could forge entries anyway.
+    /// Returns the salts for checking a refused worker's entries. The entry for a compromise adds a salt, and the worker then
+    /// has a minute to report its other entries. Until then, the attacker could forge entries anyway.
     pub fn salts_for_tags<'a>(&self, salts: &'a [Sha256], now: UnixTime) -> Vec<&'a [Sha256]> {
         let former = self.salted.filter(|(at, _)| now <= at.plus(Lifetime::from_minutes(1)));
         let former = former.and_then(|(_, count)| salts.get(..usize::try_from(count).ok()?));
@@ -511,7 +511,7 @@ impl Restore {
         if all.iter().all(|known| known.node != witness.node) {
             all.push(witness.clone());
         }
-        all.sort_by_key(|one| std::cmp::Reverse((one.is_complete, one.heard_at)));
+        all.sort_by_key(|known| std::cmp::Reverse((known.is_complete, known.heard_at)));
         all.truncate(Restore::WITNESSES_MAX);
         all
     }

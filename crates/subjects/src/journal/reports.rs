@@ -1,4 +1,4 @@
-//! Reads what workers have reported after a restore, and what of a new report must go on record.
+//! Reads what workers have reported after a restore, and decides which part of a new report to record.
 
 use certus_pki::{CertId, Epoch, Feature, IssuerRef, KeptTrust, Revocation, SpiffeId, UnixTime};
 
@@ -11,7 +11,7 @@ use crate::managers::manager;
 use crate::nodes::{cert, revocation};
 use crate::store::{StoreError, View};
 
-/// A report on record.
+/// A report in the database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedReport {
     pub report: Report,
@@ -21,7 +21,7 @@ pub struct RecordedReport {
     epoch: Epoch,
 }
 
-/// Returns the reports of all generations, with what has been confirmed or has expired since.
+/// Returns the reports of all generations, including items that have been confirmed or have expired since.
 pub fn reports(view: &dyn View) -> Result<Vec<RecordedReport>, StoreError> {
     let mut all = Vec::new();
     for slot in 0..REPORTS_MAX {
@@ -39,7 +39,7 @@ pub fn reports(view: &dyn View) -> Result<Vec<RecordedReport>, StoreError> {
     Ok(all)
 }
 
-/// Returns true if a command has withdrawn `worker` after `epoch`. A worker by a rule that only ends is not withdrawn.
+/// Returns true if `worker` is blocked, or was removed, replaced or revoked after `epoch`. Mere expiry does not count.
 fn is_withdrawn(view: &dyn View, worker: &SpiffeId, epoch: Epoch) -> Result<bool, StoreError> {
     let target = BlockTarget::Id(worker.clone());
     let is_blocked = block(view, &target)?.is_some();
@@ -48,7 +48,7 @@ fn is_withdrawn(view: &dyn View, worker: &SpiffeId, epoch: Epoch) -> Result<bool
     Ok(is_blocked || entries.iter().any(|entry| epoch < entry.epoch))
 }
 
-/// Returns true unless the revocation is on record, or concerns a present manager, which only a removal ends.
+/// Returns true unless the revocation is recorded, or concerns a current manager. Only its removal revokes a manager.
 pub fn is_unconfirmed_revocation(view: &dyn View, id: &CertId) -> Result<bool, StoreError> {
     if revocation(view, id)?.is_some() {
         return Ok(false);
@@ -59,8 +59,8 @@ pub fn is_unconfirmed_revocation(view: &dyn View, id: &CertId) -> Result<bool, S
     }
 }
 
-/// Returns the revocations that the CRLs have only because of a report. Until the approval, also those of removed workers: other
-/// workers may have reported the same.
+/// Returns the revocations that the CRLs list only because of a report. Until the approval, reports of removed workers count
+/// too, because other workers may have reported the same revocations.
 pub fn listed_by_report(view: &dyn View, now: UnixTime) -> Result<Vec<Revocation>, StoreError> {
     let Some(restore) = last_restore(view)? else { return Ok(Vec::new()) };
     let mut listed = Vec::new();
@@ -74,8 +74,8 @@ pub fn listed_by_report(view: &dyn View, now: UnixTime) -> Result<Vec<Revocation
     Ok(listed)
 }
 
-/// Returns the next slot, and the report of those `unconfirmed` withdrawals that no other report has; `None` without such
-/// withdrawals, and without room.
+/// Returns the next slot, and a report of the `unconfirmed` withdrawals that no other report has. Returns `None` if there
+/// are no such withdrawals, or if there is no room.
 pub fn new_report(
     view: &dyn View,
     worker: &SpiffeId,
@@ -85,14 +85,14 @@ pub fn new_report(
     let Some(restore) = last_restore(view)? else {
         return Ok(None);
     };
-    // Later, no worker with a valid certificate is still to come back, and a lying one must not reach the CRLs.
+    // After one lifetime, no worker with a valid certificate is still missing, and a lying worker must not affect the CRLs.
     let lifetime = cluster::cluster_state(view)?.map(|cluster| cluster.settings.leaf_lifetime);
     let is_listed = restore.is_pending || lifetime.is_some_and(|lifetime| now <= restore.at.plus(lifetime));
     let all = reports(view)?;
     let KeptTrust { mut revocations, mut distrusted, .. } = unconfirmed;
     for known in all.iter().filter(|known| known.counts && (known.report.is_listed || !is_listed)) {
-        revocations.retain(|new| known.report.revocations.iter().all(|one| one.cert != new.cert));
-        distrusted.retain(|new| known.report.distrusted.iter().all(|one| one.key_hash != new.key_hash));
+        revocations.retain(|new| known.report.revocations.iter().all(|revocation| revocation.cert != new.cert));
+        distrusted.retain(|new| known.report.distrusted.iter().all(|issuer| issuer.key_hash != new.key_hash));
     }
     revocations.truncate(REPORTED_AT_ONCE);
     distrusted.truncate(REPORTED_AT_ONCE - revocations.len());
@@ -108,7 +108,7 @@ pub fn new_report(
 
 /// Returns the revocations and issuers in a node's report that are unrecorded and have not expired.
 ///
-/// It leaves out the certificates of present managers, and the issuers of those, which only a removal ends.
+/// Omits the certificates and issuers of current managers, which are revoked only by removing the manager.
 pub fn unconfirmed(view: &dyn View, at: UnixTime, kept: &KeptTrust) -> Result<KeptTrust, StoreError> {
     let kept = kept.live(at, usize::MAX);
     let issuers = issuers::all_issuers(view, at)?;

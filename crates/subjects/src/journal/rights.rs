@@ -129,7 +129,7 @@ impl Rights {
                     AnyToken::Node(token) => (token.revoked_at, token.used),
                     AnyToken::Service(token) => (token.revoked_at, token.used),
                 };
-                // The terms of a token that has admitted nobody concern nobody.
+                // The terms of an unused token affect nobody.
                 let is_revoked = revoked_at.is_some();
                 (is_revoked || used > 0).then_some(Withdrawal::Token {
                     token: token.id(),
@@ -169,10 +169,10 @@ impl Rights {
                 if ISSUER_ENDS.at(key_hash).get(view)?.is_some_and(|end| end.distrusted) {
                     let own = issuers::all_issuers(view, UnixTime::default())?
                         .into_iter()
-                        .find(|own| own.key_hash == key_hash);
+                        .find(|known| known.key_hash == key_hash);
                     issuer = Some(IssuerRef {
                         key_hash,
-                        not_after: own.map(|own| own.not_after).unwrap_or_default(),
+                        not_after: known.map(|known| known.not_after).unwrap_or_default(),
                     });
                 }
                 let had_root_key = roots::signing_root(view)?.is_some_and(|root| !root.is_offline());
@@ -180,9 +180,9 @@ impl Rights {
             }
             Rights::Signed(issuer) => {
                 let (issuer, ever) = (*issuer, UnixTime::default());
-                let own = issuers::all_issuers(view, ever)?.into_iter().find(|own| own.key_hash == issuer);
-                // An approval records an issuer without a manager. Its entry is from the lost time.
-                let Some(owner) = own.and_then(|own| own.owner) else { return Ok(None) };
+                let known = issuers::all_issuers(view, ever)?.into_iter().find(|known| known.key_hash == issuer);
+                // An approval records an issuer without a manager. That issuer's journal entry dates from the lost period.
+                let Some(owner) = known.and_then(|known| known.owner) else { return Ok(None) };
                 Some(Withdrawal::Signed { issuer, owner, certs: issuers::issuer_certs(view, &issuer, ever)? })
             }
             Rights::SignaturesRemoved => {
@@ -206,11 +206,11 @@ fn remainder(
     let open = suspensions::open_incidents(view, credential)?;
     let all = if open.is_empty() { Vec::new() } else { suspensions::all_incidents(view)? };
     let incidents =
-        all.into_iter().filter(|one| open.contains(&one.number)).map(|one| (one.name, one.at)).collect();
+        all.into_iter().filter(|incident| open.contains(&incident.number)).map(|incident| (incident.name, incident.at)).collect();
     Ok(Remainder { content, incidents })
 }
 
-/// Returns the entry for a subject whose rows were deleted; `None` if other entries say that.
+/// Returns the entry for a subject whose rows were deleted; `None` if other entries cover the deletion.
 pub(super) fn after_deletion(before: Withdrawal) -> Option<Withdrawal> {
     match before {
         Withdrawal::Block { target, .. } => Some(Withdrawal::Block { target, block: None }),

@@ -10,7 +10,7 @@ rows! {
     JOURNAL_HEAD: JournalHead = "journal";
     /// By subject and generation.
     JOURNAL[Sha256, u64]: JournalRow = "journal/";
-    /// The same keys, after the revision at which each entry was recorded.
+    /// The keys of `JOURNAL`, prefixed by the revision at which each entry was recorded.
     JOURNAL_ORDER[u64, Sha256, u64]: () = "journal order/";
     /// The certificates of a worker and of its applications that a restore has lost.
     RECEIPTS[Slash<SpiffeId>, CertId]: Receipt = "receipt/";

@@ -1,4 +1,4 @@
-//! Changes what a restore has left: receipts, and the hold of its operators.
+//! Changes the state that a restore leaves: the receipts, and the hold on operators.
 
 use certus_pki::{CertId, Feature, Grant, NodeId, Reason, Revocation, SpiffeId};
 
@@ -10,7 +10,7 @@ use crate::decision::{Abort, ChangeSet};
 use crate::nodes::NodeRecord;
 use crate::tables::Slash;
 
-/// Ends the alarm about a manager that has joined by a misused right.
+/// Clears the alarm about a manager that has joined through a misused right.
 pub(crate) fn forget_manager(change_set: &mut ChangeSet<'_>, node: &SpiffeId) -> Result<(), Abort> {
     let restore = last_restore(change_set.view)?;
     if let Some(mut restore) = restore.filter(|restore| restore.misused_by.contains(node)) {
@@ -32,7 +32,7 @@ pub fn confirm_admin(change_set: &mut ChangeSet<'_>, operator: &NodeRecord) -> R
     Ok(true)
 }
 
-/// Lets the next login by the rule `name` confirm its admin. Those who are logged in may be the ones whom its new text refuses.
+/// Lets the next login through the rule `name` confirm its admin. Current logins do not count: the new rule may refuse them.
 pub(crate) fn confirm_rule(
     change_set: &mut ChangeSet<'_>,
     name: &NodeId,
@@ -53,7 +53,7 @@ pub fn put_restore(change_set: &mut ChangeSet<'_>, restore: &Restore) {
     change_set.put(RESTORES.at(restore.generation), restore);
 }
 
-/// Revokes the lost certificates of the workers that have a matching receipt, with those of their programs.
+/// Revokes the lost certificates of the workers that have a matching receipt, including those of their applications.
 pub fn revoke_workers_by_receipt(
     change_set: &mut ChangeSet<'_>,
     reason: Reason,
@@ -69,7 +69,7 @@ pub fn revoke_workers_by_receipt(
     }
 }
 
-/// Revokes the matching certificates that a restore has lost, and of which one worker or any has returned a receipt.
+/// Revokes the lost certificates that have a matching receipt from `worker`, or from any worker if `worker` is `None`.
 pub fn revoke_by_receipt(
     change_set: &mut ChangeSet<'_>,
     worker: Option<&SpiffeId>,
@@ -88,7 +88,7 @@ pub fn revoke_by_receipt(
     Ok(certs)
 }
 
-/// Notes that no backup so far can be used: it has keys that a thief has too.
+/// Records that no existing backup is usable, because the backups contain compromised keys.
 pub fn disown_backups(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     if replay::has(change_set.view, Feature::Journal)? {
         change_set.delete(LAST_BACKUP);

@@ -1,4 +1,4 @@
-//! Finds the e-mail addresses in a token, and decides whether a person may have withheld one.
+//! Finds the e-mail addresses in a JWT, and decides whether a person may have withheld an address.
 
 use certus_pki::escape;
 use certus_pki::jwt::TokenClaims;
@@ -6,7 +6,7 @@ use certus_pki::jwt::TokenClaims;
 use crate::blocks::AddressClaims;
 use crate::limits::BLOCK_TEXT_BYTES_MAX;
 
-/// Returns the e-mail addresses in a token, in lower case. An unverified one counts too: it can only keep its user out.
+/// Returns the e-mail addresses in a JWT, in lower case. An unverified address counts too: it can only block its user.
 pub fn addresses_in(claims: &TokenClaims) -> Vec<String> {
     let mut all =
         Vec::from_iter(AddressClaims::NAMED.into_iter().flat_map(|(name, _)| addresses(claims, name)));
@@ -22,7 +22,7 @@ pub fn is_address(text: &str) -> bool {
         && text.rsplit_once('@').is_some_and(|(name, domain)| !name.is_empty() && !domain.is_empty())
 }
 
-/// Returns the first address in each claim of [`AddressClaims::NAMED`], or an empty text.
+/// Returns the first address in each claim of [`AddressClaims::NAMED`], or an empty string.
 pub fn addresses_by_claim(claims: &TokenClaims) -> Vec<String> {
     AddressClaims::NAMED.map(|(name, _)| addresses(claims, name).next().unwrap_or_default()).into()
 }
@@ -31,12 +31,12 @@ pub fn addresses_by_claim(claims: &TokenClaims) -> Vec<String> {
 pub fn claims_of_addresses(by_claim: &[String]) -> Vec<(&str, AddressClaims)> {
     let pairs = || by_claim.iter().zip(AddressClaims::NAMED).filter(|(address, _)| is_address(address));
     let claims_with =
-        |address| pairs().filter(|(own, _)| *own == address).map(|(_, (_, claim))| claim).collect();
+        |address| pairs().filter(|(candidate, _)| *candidate == address).map(|(_, (_, claim))| claim).collect();
     pairs().map(|(address, _)| (address.as_str(), claims_with(address))).collect()
 }
 
-/// Returns the claims that a person has not withheld, by leaving out a scope or her access token. `has_all_claims` says
-/// that UserInfo has answered for all scopes; that proves nothing of a provider that sends no address at all.
+/// Returns the claims that a person has not withheld by omitting a scope or the access token. `has_all_claims` means that
+/// UserInfo has answered for all scopes. That proves nothing if the provider sends no address at all.
 pub fn claims_shown(claims: &TokenClaims, has_all_claims: bool) -> AddressClaims {
     if has_all_claims && !addresses_in(claims).is_empty() {
         return AddressClaims::ALL;

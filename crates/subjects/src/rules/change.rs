@@ -79,7 +79,7 @@ pub fn set_rule(
     blocks::keep_scopes(change_set)
 }
 
-/// Lets a narrowed rule decide on its nodes again. Claims are not on record, so clients log in again, and workers renew.
+/// Re-evaluates the nodes of a narrowed rule. Claims are not recorded, so clients must log in again and workers must renew.
 fn reconsider(change_set: &mut ChangeSet<'_>, nodes: &[NodeRecord]) -> Result<(), Abort> {
     let (clients, workers) =
         nodes.iter().cloned().partition::<Vec<_>, _>(|node| node.identity.role == Role::Client);
@@ -93,7 +93,7 @@ pub fn rule_credential(name: &NodeId) -> Credential {
     Credential::Admission(AdmissionRule::id_of(name))
 }
 
-/// Returns the active nodes that the rule `name` has admitted, except those whose ids have passed on.
+/// Returns the active nodes that the rule `name` has enrolled, except nodes whose ids were transferred.
 pub fn nodes_of(change_set: &ChangeSet<'_>, name: &NodeId) -> Result<Vec<NodeRecord>, Abort> {
     let mut nodes = Vec::new();
     for (node, admission) in admitted(change_set.view)? {
@@ -113,7 +113,7 @@ pub fn remove_rule(
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
-    // A client could use its grant to get one that needs no rule. A worker only serves until its certificate expires.
+    // A client could use its permissions to get access without a rule. A worker only serves until its certificate expires.
     let ends_clients = change_set.has_safe_defaults()?;
     let mut nodes = nodes_of(change_set, name)?;
     nodes.retain(|node| revoke || (ends_clients && node.identity.role == Role::Client));
@@ -132,7 +132,7 @@ pub fn remove_rule(
 }
 
 pub fn delete_rule(change_set: &mut ChangeSet<'_>, name: &NodeId) -> Result<(), Abort> {
-    // An admin's statement ends with its rule.
+    // The admin's `has_all_user_names` statement no longer applies once its rule is deleted.
     if admission_rule(change_set.view, name)?.is_some_and(|record| record.rule.has_all_user_names()) {
         blocks::outdate(change_set, |admission| Ok(admission.rule.as_ref() == Some(name)))?;
     }

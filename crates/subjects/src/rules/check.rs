@@ -1,4 +1,4 @@
-//! Refuses a rule that is malformed.
+//! Validates a join rule.
 
 use certus_pki::escape::shorten;
 use certus_pki::jwt::JwtKeys;
@@ -11,7 +11,7 @@ const TEXT_BYTES_MAX: usize = 512;
 
 const CLAIMS_MAX: usize = 32;
 
-/// The most values of all claims, with the scopes and redirect URIs.
+/// The maximum number of claim values, scopes and redirect URIs together.
 const VALUES_MAX: usize = 256;
 
 /// Checks a rule that an admin wants to add.
@@ -20,7 +20,7 @@ pub fn check_rule(rule: &AdmissionRule) -> Result<(), Diagnostic> {
         .login
         .iter()
         .flat_map(|login| login.scopes.iter().chain(&login.redirects).chain([&login.client_secret]));
-    let claims = rule.claims.iter().flat_map(|one| one.values.iter().chain([&one.claim]));
+    let claims = rule.claims.iter().flat_map(|condition| condition.values.iter().chain([&condition.claim]));
     let texts = rule.id.iter().chain(&rule.names).chain(claims).chain(login.clone()).map(String::as_str);
     let mut texts = texts.chain([rule.issuer.as_str(), &rule.audience]);
     if let Some(text) = texts.find(|text| text.len() > TEXT_BYTES_MAX || text.contains(char::is_control)) {
@@ -30,7 +30,7 @@ pub fn check_rule(rule: &AdmissionRule) -> Result<(), Diagnostic> {
             text,
         ));
     }
-    let values = rule.claims.iter().flat_map(|one| &one.values).chain(login).count();
+    let values = rule.claims.iter().flat_map(|condition| &condition.values).chain(login).count();
     if rule.claims.len() > CLAIMS_MAX
         || values > VALUES_MAX
         || rule.names.len() > San::PER_CERTIFICATE_MAX / 5
@@ -72,7 +72,7 @@ fn check_issuer(rule: &AdmissionRule) -> Result<(), Diagnostic> {
     };
     let is_url = (host("https://").is_some() || host("http://").is_some_and(is_loopback))
         && !issuer.contains(['?', '#', ' ']);
-    // With fixed keys, nobody calls the issuer.
+    // With fixed keys, managers never contact the identity provider.
     let is_label = rule.keys.is_some() && !issuer.is_empty() && rule.login.is_none();
     if !(is_url || is_label || rule.is_for_pods()) {
         return Err(invalid(
@@ -98,7 +98,7 @@ fn check_issuer(rule: &AdmissionRule) -> Result<(), Diagnostic> {
 fn check_claims(rule: &AdmissionRule) -> Result<(), Diagnostic> {
     let is_malformed =
         |value: &String| value.is_empty() || value.strip_suffix('*').unwrap_or(value).contains('*');
-    match rule.claims.iter().find(|one| one.claim.is_empty() || one.values.iter().any(is_malformed)) {
+    match rule.claims.iter().find(|condition| condition.claim.is_empty() || condition.values.iter().any(is_malformed)) {
         Some(one) => Err(invalid(
             "a claim",
             "NAME=VALUE, with no empty value, and `*` only at the end",
@@ -109,7 +109,7 @@ fn check_claims(rule: &AdmissionRule) -> Result<(), Diagnostic> {
 }
 
 fn check_patterns(rule: &AdmissionRule) -> Result<(), Diagnostic> {
-    // A pattern with a letter in the place of each claim.
+    // Fills in a letter for each claim of a pattern.
     let example = |pattern: &str| {
         let braces = pattern.matches(['{', '}']).collect::<String>();
         let is_paired =

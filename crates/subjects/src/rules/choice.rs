@@ -1,4 +1,4 @@
-//! Chooses the rule that admits a token. Joins, renewals and `certus admit test` all use [`choose`].
+//! Chooses the join rule that accepts a JWT. Joins, renewals and `certus admit test` all use [`choose`].
 
 use std::cmp::Reverse;
 
@@ -6,28 +6,28 @@ use certus_pki::{Diagnostic, NodeId, Role, UnixTime};
 
 use super::{AdmissionRule, Difference, Granted};
 
-/// A rule on record, or one for a service account in a manager's options.
+/// A join rule from the database, or a rule for a service account from a manager's options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     pub rule: AdmissionRule,
-    /// Its version on record; `None` for an option.
+    /// The rule's version in the database; `None` for a rule from the options.
     pub version: Option<u64>,
-    /// The start of its suspension.
+    /// The start of the rule's suspension.
     pub suspended_at: Option<UnixTime>,
 }
 
-/// The result of one rule for a token.
+/// The result of one rule for a JWT.
 #[derive(Clone, Debug)]
 pub struct Verdict {
     /// The rule.
     pub candidate: Candidate,
-    /// Why the token does not verify with the rule's keys.
+    /// Why the JWT does not verify with the rule's keys.
     pub fault: Option<Diagnostic>,
-    /// The id and the names that the rule gives, or the claims that differ.
+    /// The id and the SANs that the rule gives, or the claims that differ.
     pub matched: Result<Granted, Vec<Difference>>,
 }
 
-/// The conditions of a request on its rule.
+/// The conditions that a request sets for its rule.
 #[derive(Clone, Copy, Debug)]
 pub struct Wish<'a> {
     /// The node's role.
@@ -36,7 +36,7 @@ pub struct Wish<'a> {
     pub rule: Option<&'a NodeId>,
     /// The id of a node that renews.
     pub id: Option<&'a NodeId>,
-    /// The rule that has admitted that node so far.
+    /// The rule that last enrolled or renewed that node.
     pub recorded: Option<&'a NodeId>,
 }
 
@@ -47,10 +47,10 @@ impl Wish<'_> {
     }
 }
 
-/// Why no rule admits a token.
+/// Why no rule accepts a JWT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoRule {
-    /// No rule verifies the token, or not the one that matches.
+    /// No rule verifies the JWT, or the matching rule does not.
     Unverified(Diagnostic),
     /// No rule matches.
     NoMatch,
@@ -62,32 +62,32 @@ pub enum NoRule {
     Several(Vec<NodeId>),
 }
 
-/// Returns the rule that admits a token with these verdicts, and what it gives.
+/// Returns the rule that accepts a JWT with these verdicts, and the id and SANs that the rule gives.
 pub fn choose<'a>(verdicts: &'a [Verdict], wish: &Wish<'_>) -> Result<(&'a Candidate, &'a Granted), NoRule> {
     let mut matching: Vec<(&Candidate, &Granted)> = verdicts
         .iter()
         .filter(|verdict| verdict.fault.is_none())
         .filter_map(|verdict| Some((&verdict.candidate, verdict.matched.as_ref().ok()?)))
-        .filter(|(one, _)| wish.rule.is_none_or(|name| *name == one.rule.name))
+        .filter(|(candidate, _)| wish.rule.is_none_or(|name| *name == candidate.rule.name))
         .filter(|(_, granted)| wish.id.is_none_or(|id| granted.covers(id)))
         .collect();
     let (first, _) = *matching.first().ok_or_else(|| without_match(verdicts))?;
-    matching.retain(|(one, _)| one.rule.role == wish.role);
-    let suspended_at = matching.first().and_then(|(one, _)| one.suspended_at);
-    matching.retain(|(one, _)| one.suspended_at.is_none());
-    // A pod cannot name a rule. That for its account comes before that for its namespace, and a rule before an option.
-    if matching.iter().all(|(one, _)| one.rule.is_for_pods()) {
-        let conditions = |rule: &AdmissionRule| rule.claims.iter().filter(|one| one.values != ["*"]).count();
-        matching.sort_by_key(|(one, _)| (Reverse(conditions(&one.rule)), one.version.is_none()));
+    matching.retain(|(candidate, _)| candidate.rule.role == wish.role);
+    let suspended_at = matching.first().and_then(|(candidate, _)| candidate.suspended_at);
+    matching.retain(|(candidate, _)| candidate.suspended_at.is_none());
+    // A pod cannot name a rule. Service account rules precede namespace rules, and database rules precede options.
+    if matching.iter().all(|(candidate, _)| candidate.rule.is_for_pods()) {
+        let conditions = |rule: &AdmissionRule| rule.claims.iter().filter(|condition| condition.values != ["*"]).count();
+        matching.sort_by_key(|(candidate, _)| (Reverse(conditions(&candidate.rule)), candidate.version.is_none()));
         matching.truncate(1);
     }
     match matching[..] {
         [] => Err(suspended_at.map_or(NoRule::OtherRole(first.rule.role), NoRule::Suspended)),
         [one] => Ok(one),
         _ => {
-            let recorded = matching.iter().find(|(one, _)| Some(&one.rule.name) == wish.recorded);
+            let recorded = matching.iter().find(|(candidate, _)| Some(&candidate.rule.name) == wish.recorded);
             recorded.copied().ok_or_else(|| {
-                NoRule::Several(matching.iter().map(|(one, _)| one.rule.name.clone()).collect())
+                NoRule::Several(matching.iter().map(|(candidate, _)| candidate.rule.name.clone()).collect())
             })
         }
     }
@@ -95,7 +95,7 @@ pub fn choose<'a>(verdicts: &'a [Verdict], wish: &Wish<'_>) -> Result<(&'a Candi
 
 fn without_match(verdicts: &[Verdict]) -> NoRule {
     let is_verified = verdicts.iter().any(|verdict| verdict.fault.is_none());
-    // If another rule has verified the token, the one that matches may only lack its keys for the moment.
+    // If another rule has verified the JWT, the matching rule may only lack its keys temporarily.
     let mut relevant = verdicts.iter().filter(|verdict| !is_verified || verdict.matched.is_ok());
     relevant.find_map(|verdict| verdict.fault.clone()).map_or(NoRule::NoMatch, NoRule::Unverified)
 }
@@ -117,9 +117,9 @@ mod tests {
         Diagnostic::new(error_code::UNAVAILABLE, "no keys")
     }
 
-    /// Returns the verdict of `NAME TRAIT…`. Without a trait, the rule admits the worker `web`.
+    /// Returns the verdict of `NAME TRAIT…`. Without a trait, the rule enrols the worker `web`.
     fn verdict(text: &str) -> Verdict {
-        let has = |word| text.split(' ').skip(1).any(|own| own == word);
+        let has = |word| text.split(' ').skip(1).any(|other| other == word);
         let mut rule = AdmissionRule { name: id(&text[..1]), ..rule(&[], "web") };
         rule.role = if has("client") { Role::Client } else { Role::Worker };
         rule.issuer = if has("pods") { RuleIssuer::Pods } else { rule.issuer };
@@ -176,7 +176,7 @@ mod tests {
             ("a pods account, b pods", renews(&web), Ok("a")),
         ] {
             let verdicts: Vec<Verdict> = rules.split_terminator(", ").map(verdict).collect();
-            let chosen = choose(&verdicts, &wish).map(|(one, _)| one.rule.name.as_str());
+            let chosen = choose(&verdicts, &wish).map(|(candidate, _)| candidate.rule.name.as_str());
             assert_eq!(chosen, expected, "{rules}: {wish:?}");
         }
     }

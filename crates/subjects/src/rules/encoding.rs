@@ -1,4 +1,4 @@
-//! The persisted encoding of an admission rule. A rule without the feature `rule-options` has the bytes of its first release.
+//! The persisted encoding of a join rule. A rule that does not need the feature `rule-options` keeps its original encoding.
 
 use certus_pki::Sha256;
 
@@ -54,7 +54,7 @@ impl Persist for Condition {
 }
 
 impl AdmissionRule {
-    /// Returns the hash by which an entry of the journal recognises this text.
+    /// Returns the hash by which a journal entry recognises the rule's content.
     pub fn content(&self) -> Sha256 {
         let mut out = Writer::default();
         self.write(&mut out);
@@ -62,7 +62,7 @@ impl AdmissionRule {
     }
 }
 
-/// Stands between the values of a condition. No value has a control character.
+/// Separates the values of a condition. No value has a control character.
 const SEPARATOR: &str = "\n";
 
 /// The tags of a rule's login.
@@ -74,7 +74,7 @@ const LOGIN_WITH_REDIRECTS: u8 = 2;
 
 const LOGIN_WITH_ALL_USER_NAMES: u8 = 3;
 
-/// An empty text stands for `None`.
+/// An empty string encodes `None`.
 fn write_text(text: Option<&str>, out: &mut Writer) {
     out.bytes(text.unwrap_or_default().as_bytes());
 }

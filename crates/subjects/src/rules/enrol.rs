@@ -1,4 +1,4 @@
-//! Records the certificates that join rules give.
+//! Records the certificates that are issued through join rules.
 
 use certus_pki::{SpiffeId, UnixTime};
 

@@ -1,21 +1,21 @@
-//! Compares the claims of a token with a rule, and derives a node's id and names from them.
+//! Compares the claims of a JWT with a join rule, and derives a node's id and SANs from them.
 
 use certus_pki::jwt::TokenClaims;
 use certus_pki::{Lifetime, NodeId, San, Sha256, UnixTime};
 
 use super::{AdmissionRule, Condition, STEM_CHARS_MAX, new_id, stem_of};
 
-/// A claim that keeps a rule from admitting a token.
+/// A claim that prevents a rule from accepting a JWT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     pub claim: String,
     /// The rule's value. Only operators may see it.
     pub expected: String,
-    /// The token's values.
+    /// The JWT's values.
     pub actual: Vec<String>,
 }
 
-/// The id and the names that a rule gives for a token.
+/// The id and the SANs that a rule gives for a JWT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Granted {
     /// The node's id; for a shared rule, the stem of its nodes' ids.
@@ -27,12 +27,12 @@ pub struct Granted {
 }
 
 impl Granted {
-    /// Returns true if a node with this token may have `id`.
+    /// Returns true if a node with this JWT may have `id`.
     pub fn covers(&self, id: &NodeId) -> bool {
         if self.is_shared { stem_of(id).as_ref() == Some(&self.id) } else { *id == self.id }
     }
 
-    /// Returns the id of a node with the key hash `key`. `name` is its id so far, or else its host name.
+    /// Returns the id of a node with the key hash `key`. `name` is the node's current id, or else its host name.
     pub fn id_for(&self, name: &NodeId, key: &Sha256) -> NodeId {
         match self.is_shared {
             false => self.id.clone(),
@@ -42,13 +42,13 @@ impl Granted {
     }
 }
 
-/// The digits of the hash in an id that could not take a claim as it is.
+/// The number of hash digits in an id that cannot contain a claim's value verbatim.
 const HASH_DIGITS: usize = 16;
 
-/// The claim that tells whether the issuer has checked `email`. Many let users type any address.
+/// The claim that tells whether the identity provider has checked `email`. Many providers let users type any address.
 const EMAIL_VERIFIED: &str = "email_verified";
 
-/// Returns what `rule` gives for a token with these claims, or all differences. `pod` is the id of a pod, whose
+/// Returns what `rule` gives for a JWT with these claims, or all differences. `pod` is the id of a pod, whose
 /// audience the caller has checked.
 pub fn match_rule(
     rule: &AdmissionRule,
@@ -87,7 +87,7 @@ pub fn match_rule(
         });
     }
     let pattern = rule.id.as_deref().unwrap_or_default();
-    let mut used = rule.claims.iter().map(|one| one.claim.as_str()).chain(claims_in(pattern));
+    let mut used = rule.claims.iter().map(|condition| condition.claim.as_str()).chain(claims_in(pattern));
     let verified = used.any(is_email).then(|| Condition::new(EMAIL_VERIFIED, "true"));
     for condition in rule.claims.iter().chain(&verified) {
         if !claims.values(&condition.claim).iter().any(|value| condition.allows(value)) {
@@ -103,7 +103,7 @@ pub fn match_rule(
     for pattern in &rule.names {
         match name_of(pattern, claims) {
             Ok(name) => names.push(name),
-            // An account may have a name that no Service can have.
+            // A service account's name need not be a valid name for a Kubernetes Service.
             Err(_) if pod.is_some() => {}
             Err(claim) => differences.push(differs(claim, &format!("one DNS label for {pattern}"))),
         }
@@ -114,11 +114,11 @@ pub fn match_rule(
     }
 }
 
-/// Another client may add `client` to its audience (OpenID Connect Core 3.1.3.7).
+/// Returns true if the JWT names another OIDC client, which may add `client` to its audience (OpenID Connect Core 3.1.3.7).
 fn is_of_other_client(claims: &TokenClaims, client: &str) -> bool {
     let party = claims.values("azp");
     let named = if party.is_empty() { &claims.registered.audience } else { &party };
-    named.iter().any(|own| own != client)
+    named.iter().any(|other| other != client)
 }
 
 fn is_email(claim: &str) -> bool {
@@ -130,13 +130,13 @@ pub(super) fn claims_in(pattern: &str) -> impl Iterator<Item = &str> {
     pattern.split(['{', '}']).skip(1).step_by(2)
 }
 
-/// Returns the one value of each claim in a pattern, or the claim that has not exactly one.
+/// Returns the value of each claim in a pattern, or the first claim that does not have exactly one value.
 fn values_for<'a>(pattern: &'a str, claims: &TokenClaims) -> Result<Vec<String>, &'a str> {
     let one = |name| {
         <[String; 1]>::try_from(claims.values(name))
             .ok()
-            .map(|[one]| one)
-            .filter(|one| !one.is_empty())
+            .map(|[value]| value)
+            .filter(|value| !value.is_empty())
             .ok_or(name)
     };
     claims_in(pattern).map(one).collect()
@@ -158,7 +158,7 @@ pub fn id_for_address(pattern: &str, address: &str) -> Option<NodeId> {
     id_from(pattern, &values.filter(|values| !values.is_empty())?).ok()
 }
 
-/// Different values never give the same id. If they could, an underscore and a hash follow, which no value may have.
+/// Different values never give the same id. An ambiguous id gets an underscore and a hash; plain values have no underscore.
 fn id_from<'a>(pattern: &'a str, values: &[String]) -> Result<NodeId, &'a str> {
     let (pattern, chars_max) = pattern
         .strip_suffix(AdmissionRule::SHARED)

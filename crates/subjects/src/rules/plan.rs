@@ -1,4 +1,4 @@
-//! Plans the certificate of a node whose token matches a rule.
+//! Plans the certificate of a node whose JWT matches a join rule.
 
 use certus_pki::{
     CertId, Feature, Grant, LeafPlan, NodeId, PublicKey, Role, San, Sha256, SpiffeId, UnixTime, defaults,
@@ -33,46 +33,46 @@ pub(crate) struct NewByRule {
     pub(crate) grant: Grant,
     pub(crate) admission: Admission,
     pub(crate) former: Former,
-    /// The token by which the node gets an id that it could not take otherwise.
+    /// The join token by which the node gets an id that it could not take otherwise.
     pub(crate) token: Option<TokenRecord>,
-    /// The blocks that end, each with the operator's consent.
+    /// The blocks to remove, each with the join token by which an operator has consented.
     pub(crate) ends: Vec<(Block, TokenRecord)>,
-    /// The same without the feature `withdrawals`: the person's other ids.
+    /// Replaces `ends` without the feature `withdrawals`: the person's other blocked ids.
     pub(crate) released: Vec<(SpiffeId, TokenRecord)>,
 }
 
-/// The node that has the id so far.
+/// The node that currently has the id.
 pub(crate) enum Former {
     None,
-    /// It gets another certificate, and keeps those that it has.
+    /// The node gets another certificate, and keeps its existing certificates.
     Continues(NodeRecord),
-    /// Its certificates are revoked.
+    /// The node's certificates are revoked.
     Replaced(NodeRecord),
 }
 
-/// The request of a node whose token matches a rule.
+/// The request of a node whose JWT matches a join rule.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct RuleRequest {
     /// The rule and its version; `None` for a service account in the manager's options.
     pub rule: Option<(NodeId, u64)>,
     pub subject: TokenSubject,
-    /// The hash of the token's signed part.
+    /// The hash of the JWT's signed part.
     pub token: Sha256,
-    /// The token's expiry.
+    /// The JWT's expiry.
     pub token_expires_at: UnixTime,
     /// The identity that the rule gives.
     pub node: SpiffeId,
-    /// The names that the rule gives.
+    /// The SANs that the rule gives.
     pub names: Vec<San>,
     /// The node's new key.
     pub public_key: PublicKey,
-    /// The certificate of the call, if it is a renewal.
+    /// For a renewal, the certificate that authenticated the call.
     pub from: Option<CertId>,
 }
 
-/// Plans the certificate of a node that joins or renews by a rule at `at`.
+/// Plans the certificate of a node that joins or renews through a rule at `at`.
 ///
-/// A token admits one key unless its rule is shared, and that key may repeat it. An id stays with the subject that has it.
+/// A JWT enrols only one key unless its rule is shared. That key may reuse the JWT. An id stays with its current subject.
 /// A worker has one key at a time; a client may be logged in at several places.
 pub fn plan_by_rule(
     view: &dyn View,
@@ -141,7 +141,7 @@ pub(super) fn by_rule(
     check_key_not_revoked(view, node, &request.public_key)?;
     let consent = Consent { view, at, admission: &admission, users };
     let ends = consent.to_end(blocks::blocks_on(view, node, Some((subject, is_login)))?)?;
-    // Only a certificate tells a blocked machine from the others with its subject (I10).
+    // Only a certificate distinguishes a blocked machine from other machines with the same subject (I10).
     if is_shared
         && request.from.is_none()
         && let Some(block) = blocks::blocks_on_siblings(view, node)?.first()
@@ -149,7 +149,7 @@ pub(super) fn by_rule(
         return Err(block.refusal().into());
     }
     let has_blocks = replay::has(view, Feature::Withdrawals)?;
-    // `strict-blocks` comes into use with the blocks, and writes a row for each of these ids.
+    // `strict-blocks` is enabled together with blocks, and then writes a row for each of these ids.
     if !has_blocks
         && users != TokenUsers::Any
         && holder.is_none()
@@ -183,7 +183,7 @@ pub(super) fn by_rule(
     Ok(ByRule::New(Box::new(NewByRule { plan, grant, admission, former, token, ends, released })))
 }
 
-/// Returns the grant and the terms of the request's rule, if that is still the one that matched.
+/// Returns the grant and the terms of the request's rule, unless the rule has changed since it matched.
 fn terms_of(
     view: &dyn View,
     cluster: &ClusterState,
@@ -214,7 +214,7 @@ fn terms_of(
     }
 }
 
-/// Checks the certificate with which a client renews. Each of its logins renews, not only the newest.
+/// Checks the certificate with which a client renews. Every login of the client may renew, not only the newest.
 fn check_login(view: &dyn View, at: UnixTime, node: &SpiffeId, from: &CertId) -> Result<(), Abort> {
     let why = match nodes::cert(view, from)? {
         None => RenewalDenied::NotOnRecord,
@@ -242,7 +242,7 @@ fn issued_for(
     Ok(nodes::cert(view, &id)?.filter(is_it))
 }
 
-/// Decides what becomes of `holder`, and by which token. `known` is its origin, if that has the request's subject.
+/// Decides whether `holder` continues or is replaced, and by which token. `known` is its origin, if the subject is the same.
 fn former(
     consent: Consent<'_>,
     holder: NodeRecord,

@@ -1,4 +1,4 @@
-//! The guard against a rule that admits everybody.
+//! Refuses a join rule that would let anybody enrol.
 //!
 //! Runs before the proposal: the list of public issuers may grow, and replicas must decide alike (I2).
 
@@ -6,22 +6,22 @@ use certus_pki::{Diagnostic, error_code};
 
 use super::{AdmissionRule, Condition};
 
-/// The set of subjects that the conditions of a rule admit.
+/// The set of subjects that the conditions of a rule accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// The subjects of named owners at a public issuer, or the pods of the managers' own Kubernetes.
     Owners,
-    /// Only an admin can tell: the issuer may sign such tokens for strangers too.
+    /// Only an admin can tell: the identity provider may sign such JWTs for outsiders too.
     Unknown,
 }
 
-/// An issuer that signs for everybody.
+/// A multi-tenant OIDC issuer.
 struct PublicIssuer {
-    /// Its URLs, without the scheme.
+    /// The issuer's URLs, without the scheme.
     urls: &'static [&'static str],
     /// The claims that name an owner.
     owners: &'static [&'static str],
-    /// The beginnings of `sub` after which it names an owner.
+    /// The prefixes of `sub` that are followed by an owner's name.
     subjects: &'static [&'static str],
 }
 
@@ -38,7 +38,7 @@ impl PublicIssuer {
 const PUBLIC_ISSUERS: [PublicIssuer; 10] = [
     PublicIssuer {
         urls: &["token.actions.githubusercontent.com", "codeberg.org/api/actions"],
-        // Not `job_workflow_ref`: strangers can call a public workflow.
+        // Not `job_workflow_ref`: anybody can call a public workflow.
         owners: &[
             "repository_id",
             "repository_owner_id",
@@ -135,10 +135,10 @@ const PUBLIC_ISSUERS: [PublicIssuer; 10] = [
     },
 ];
 
-/// The claims that do not tell one subject of an issuer from another.
+/// The claims that do not distinguish the subjects of an issuer.
 const COMMON_CLAIMS: [&str; 8] = ["iss", "aud", "azp", "exp", "iat", "nbf", "typ", "email_verified"];
 
-/// Returns whom a rule admits, or refuses one that admits everybody who gets a token from its issuer.
+/// Returns whom a rule accepts. Refuses a rule that accepts everybody who gets a JWT from its identity provider.
 pub fn check_reach(rule: &AdmissionRule) -> Result<Reach, Diagnostic> {
     let url = rule.issuer.as_str().to_ascii_lowercase();
     let url = url.trim_start_matches("https://").trim_end_matches('/');

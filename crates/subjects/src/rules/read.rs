@@ -1,4 +1,4 @@
-//! The admission rules, and the nodes that they have admitted.
+//! Reads the join rules, and the nodes that they have enrolled.
 
 use certus_pki::{NodeId, Role, SpiffeId, UnixTime};
 
@@ -11,7 +11,7 @@ use crate::store::{StoreError, View};
 /// Returns all rules, by name.
 pub fn admission_rules(view: &dyn View) -> Result<Vec<RuleRecord>, StoreError> {
     let mut rules = ADMISSION_RULES.span().all(view)?;
-    rules.sort_by(|one, other| one.rule.name.cmp(&other.rule.name));
+    rules.sort_by(|record, other| record.rule.name.cmp(&other.rule.name));
     Ok(rules)
 }
 
@@ -20,12 +20,12 @@ pub fn admission_rule(view: &dyn View, name: &NodeId) -> Result<Option<RuleRecor
     ADMISSION_RULES.at(AdmissionRule::id_of(name)).get(view)
 }
 
-/// Returns the origin of a node, if a rule has admitted it.
+/// Returns the origin of a node, if a join rule has enrolled it.
 pub fn admission(view: &dyn View, node: &SpiffeId) -> Result<Option<Admission>, StoreError> {
     ADMISSIONS.at(node).get(view)
 }
 
-/// Returns the active nodes that rules have admitted.
+/// Returns the active nodes that join rules have enrolled.
 pub fn admitted(view: &dyn View) -> Result<Vec<(NodeRecord, Admission)>, StoreError> {
     let mut all = Vec::new();
     for row in ADMISSIONS.span().rows(view) {
@@ -36,7 +36,7 @@ pub fn admitted(view: &dyn View) -> Result<Vec<(NodeRecord, Admission)>, StoreEr
     Ok(all)
 }
 
-/// Returns the blocked clients that `subject` was admitted as, each with the time of its revocation.
+/// Returns the blocked clients that `subject` was enrolled as, each with the time of its revocation.
 pub(super) fn blocked_clients(
     view: &dyn View,
     subject: &TokenSubject,
@@ -54,8 +54,8 @@ pub(super) fn blocked_clients(
     Ok(all)
 }
 
-/// Returns true for an active worker that comes and goes: a pod, or one that a rule has admitted. If it is not
-/// connected, it has most likely ended.
+/// Returns true for an active, short-lived worker: a pod, or a worker that a join rule has enrolled. If such a worker is not
+/// connected, it has most likely terminated.
 pub fn is_transient(view: &dyn View, identity: &SpiffeId) -> Result<bool, StoreError> {
     if identity.role != Role::Worker
         || node(view, identity)?.is_none_or(|node| node.state != NodeState::Active)
@@ -82,7 +82,7 @@ pub(crate) fn is_for_people(view: &dyn View, admission: &Admission) -> Result<bo
     Ok(last.is_some_and(|rule| rule.login.is_some()))
 }
 
-/// Returns the origin of a node that a rule has admitted, and the time. The history has that of a deleted node.
+/// Returns the enrolment time and origin of a node that a join rule has enrolled. For a deleted node, reads the history.
 pub fn last_admission(
     view: &dyn View,
     identity: &SpiffeId,

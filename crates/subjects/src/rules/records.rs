@@ -1,4 +1,4 @@
-//! The rules that admit nodes by the tokens of OpenID Connect issuers and of Kubernetes, and what they have admitted.
+//! The records of join rules, which enrol nodes by JWTs from OIDC providers or Kubernetes, and of the enrolled nodes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,15 +9,15 @@ use certus_pki::{Feature, Grant, Lifetime, NodeId, Role, Sha256, SpiffeId, UnixT
 use crate::cluster::ClusterState;
 use crate::format::Persist;
 
-/// A rule that admits the tokens of one issuer by their claims.
+/// A join rule: it accepts the JWTs of one issuer by their claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdmissionRule {
     pub name: NodeId,
-    /// The issuer of its tokens.
+    /// The issuer of the JWTs.
     pub issuer: RuleIssuer,
-    /// The roots of the issuer's server in PEM, unless they are those of the system.
+    /// The PEM roots for TLS to the identity provider; `None` for the system's roots.
     pub roots: Option<String>,
-    /// A fixed JWK set, unless the managers fetch the issuer's keys.
+    /// A fixed JWK set; `None` if the managers fetch the issuer's keys.
     pub keys: Option<String>,
     /// The value that `aud` must contain. For people, that is the client id.
     pub audience: String,
@@ -25,7 +25,7 @@ pub struct AdmissionRule {
     pub login: Option<Login>,
     /// The conditions that must all hold.
     pub claims: Vec<Condition>,
-    /// The longest lifetime of a token.
+    /// The longest lifetime of a JWT.
     pub token_lifetime_max: Lifetime,
     /// Worker or client.
     pub role: Role,
@@ -35,7 +35,7 @@ pub struct AdmissionRule {
     pub id: Option<String>,
     /// The patterns of a worker's DNS names and addresses.
     pub names: Vec<String>,
-    /// The lifetime of certificates, unless it is the default.
+    /// The lifetime of certificates; `None` for the default.
     pub lifetime: Option<Lifetime>,
 }
 
@@ -71,7 +71,7 @@ impl From<&str> for RuleIssuer {
     }
 }
 
-/// A claim, and the values of which it must have one.
+/// A claim and its allowed values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
     /// The claim's name, its path with dots, or a JSON pointer.
@@ -90,7 +90,7 @@ impl Condition {
     pub fn allows(&self, value: &str) -> bool {
         self.values
             .iter()
-            .any(|own| own.strip_suffix('*').map_or(own == value, |start| value.starts_with(start)))
+            .any(|allowed| allowed.strip_suffix('*').map_or(allowed == value, |start| value.starts_with(start)))
     }
 
     /// Returns the allowed values as one text.
@@ -103,12 +103,12 @@ impl Condition {
     }
 }
 
-/// What `certus login --sso` needs beside the issuer and the client id. Everybody may read it.
+/// What `certus login --sso` needs besides the issuer and the client id. Everybody may read these settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Login {
     /// The secret that some providers demand even of public clients.
     pub client_secret: String,
-    /// The scopes to request beside `openid`; empty for the usual ones.
+    /// The scopes to request besides `openid`; empty for the default scopes.
     pub scopes: Vec<String>,
     /// The redirect URIs to try in turn; empty for the default.
     pub redirects: Vec<String>,
@@ -117,7 +117,7 @@ pub struct Login {
 }
 
 impl Login {
-    /// Returns those of `scopes` whose claims OpenID Connect Core does not define. Each may have a user name.
+    /// Returns the `scopes` whose claims OpenID Connect Core does not define. Each of them may yield a user name.
     pub fn custom_scopes(scopes: &[String]) -> impl Iterator<Item = &str> {
         let all = scopes.iter().flat_map(|scope| scope.split_whitespace());
         all.filter(|scope| !["openid", "offline_access", "email", "profile"].contains(scope))
@@ -125,7 +125,7 @@ impl Login {
 }
 
 impl AdmissionRule {
-    /// Returns the client of a login by this rule, with the scopes that those of `rules` name which share it.
+    /// Returns this rule's OIDC client, with the custom scopes of all `rules` that share the client.
     pub fn client_among<'a>(&self, rules: impl IntoIterator<Item = &'a AdmissionRule>) -> LoginClient {
         let scopes = self.logins_among(rules).flat_map(|login| Login::custom_scopes(&login.scopes));
         LoginClient {
@@ -135,7 +135,7 @@ impl AdmissionRule {
         }
     }
 
-    /// Returns true if a login by this rule also asks for the default scopes, because one of `rules` with its client names none.
+    /// Returns true if a login also requests the default scopes, because one of `rules` with the same client names no scopes.
     pub fn has_default_scopes_among<'a>(&self, rules: impl IntoIterator<Item = &'a AdmissionRule>) -> bool {
         self.logins_among(rules).any(|login| login.scopes.is_empty())
     }
@@ -154,7 +154,7 @@ impl AdmissionRule {
         self.login.as_ref().is_some_and(|login| login.has_all_user_names)
     }
 
-    /// The end of the pattern of ids if many nodes share a subject. Each node has its own text in the place of `*`.
+    /// The suffix of the id pattern if many nodes share a subject. Each node has its own text in place of `*`.
     pub const SHARED: &str = "_*";
 
     /// Returns the id of the rule with this name, for a [`Credential`](crate::suspensions::Credential).
@@ -162,12 +162,12 @@ impl AdmissionRule {
         Sha256::of(name.as_str().as_bytes())
     }
 
-    /// Returns true if the rule admits pods.
+    /// Returns true if the rule enrols pods.
     pub fn is_for_pods(&self) -> bool {
         self.issuer == RuleIssuer::Pods
     }
 
-    /// Returns true if many nodes may have the same subject, and the same token.
+    /// Returns true if many nodes may have the same subject, and the same JWT.
     pub fn is_shared(&self) -> bool {
         self.id.as_ref().is_some_and(|id| id.ends_with(AdmissionRule::SHARED))
     }
@@ -183,7 +183,7 @@ impl AdmissionRule {
         if has_options { Feature::RuleOptions } else { Feature::AdmissionRules }
     }
 
-    /// Returns the lifetime of the certificates by this rule. It is never longer than the cluster's.
+    /// Returns the lifetime of certificates issued through this rule. It never exceeds the cluster's lifetime.
     pub fn lifetime_in(&self, cluster: &ClusterState) -> Lifetime {
         let usual = match (self.role, &self.login) {
             (Role::Client, Some(_)) => defaults::RULE_PERSON_LIFETIME,
@@ -193,26 +193,26 @@ impl AdmissionRule {
         self.lifetime.unwrap_or(usual).min(cluster.lifetime_of(self.role))
     }
 
-    /// Returns true if this rule may refuse a subject that `former` has admitted, or gives it fewer names.
+    /// Returns true if this rule may refuse a subject that `former` has enrolled, or gives that subject fewer SANs.
     pub(crate) fn is_narrower_than(&self, former: &AdmissionRule) -> bool {
         (&self.issuer, &self.audience, self.role) != (&former.issuer, &former.audience, former.role)
-            || !self.claims.iter().all(|own| former.claims.iter().any(|other| own.includes(other)))
+            || !self.claims.iter().all(|condition| former.claims.iter().any(|other| condition.includes(other)))
             || !former.names.iter().all(|name| self.names.contains(name))
     }
 
-    /// Returns true if this rule plainly admits all that `other` does, and gives them no less.
+    /// Returns true if this rule evidently accepts every JWT that `other` accepts, and grants at least as much.
     pub(crate) fn includes(&self, other: &AdmissionRule, cluster: &ClusterState) -> bool {
         let AdmissionRule { keys, claims, token_lifetime_max, grant, names, lifetime, .. } = other.clone();
         // Redirect URIs grant nothing.
         let redirects = other.login.iter().flat_map(|login| login.redirects.clone()).collect();
         let has_all_user_names = self.has_all_user_names() && other.has_all_user_names();
         let login = self.login.clone().map(|login| Login { redirects, has_all_user_names, ..login });
-        self.claims.iter().all(|own| claims.iter().any(|other| own.includes(other)))
+        self.claims.iter().all(|condition| claims.iter().any(|other| condition.includes(other)))
             && names.iter().all(|name| self.names.contains(name))
             && self.token_lifetime_max >= token_lifetime_max
             && self.grant >= grant
             && (self.keys == keys
-                || self.keys.as_ref().zip(keys.as_ref()).is_some_and(|(own, other)| has_keys(own, other)))
+                || self.keys.as_ref().zip(keys.as_ref()).is_some_and(|(jwks, other)| has_keys(jwks, other)))
             && self.lifetime_in(cluster) >= other.lifetime_in(cluster)
             && *other
                 == AdmissionRule {
@@ -228,38 +228,38 @@ impl AdmissionRule {
     }
 }
 
-/// A rule on record.
+/// A join rule in the database.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x59, events(set_at, suspended_at))]
 pub struct RuleRecord {
     pub rule: AdmissionRule,
-    /// The number of the audit record that has set it. Each change gives another.
+    /// The number of the audit record that set the rule. Each change gives a new version.
     pub version: u64,
-    /// The admin who has set it.
+    /// The admin who set the rule.
     pub by: SpiffeId,
     /// The time of that command.
     pub set_at: UnixTime,
-    /// The start of its suspension after a compromise.
+    /// The start of the rule's suspension after a compromise.
     pub suspended_at: Option<UnixTime>,
 }
 
-/// The subject of a token. Its issuer and `sub` together never mean another one.
+/// The subject of a JWT. The issuer and `sub` together identify it uniquely.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x6c)]
 pub struct TokenSubject {
     /// The rule's issuer.
     pub issuer: String,
-    /// The token's `sub`.
+    /// The JWT's `sub`.
     pub sub: String,
 }
 
-/// The origin of a node that a rule has admitted.
+/// The origin of a node that a join rule has enrolled.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x5a)]
 pub struct Admission {
-    /// The rule that gave it its newest certificate; `None` for a service account in a manager's options.
+    /// The rule that gave the node its newest certificate; `None` for a service account in a manager's options.
     pub rule: Option<NodeId>,
-    /// The subject of its tokens.
+    /// The subject of the node's JWTs.
     pub subject: TokenSubject,
     /// True if the node was revoked with its rule or with all operators. That does not block its subject.
     pub is_released: bool,
@@ -272,17 +272,17 @@ impl Admission {
     }
 }
 
-/// The key that has used a token to join.
+/// The certificate that was issued for a JWT, which identifies the key that joined with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x5b)]
 pub struct UsedToken {
     pub cert: certus_pki::CertId,
 }
 
-/// The client of an OpenID provider by which people log in.
+/// The OIDC client through which people log in.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Persist)]
 pub struct LoginClient {
-    /// The provider.
+    /// The identity provider.
     pub issuer: String,
     pub id: String,
     /// The custom scopes of its rules, sorted.

@@ -7,14 +7,14 @@ use certus_pki::{NodeId, Sha256};
 /// Leaves room for a host name of 14 characters.
 pub(super) const STEM_CHARS_MAX: usize = 40;
 
-/// The tag is the beginning of the hash of the node's first key, because machines may have the same host name.
+/// The tag is a prefix of the hash of the node's first key. It is needed because machines may have the same host name.
 const TAG_DIGITS: usize = 8;
 
 /// Returns the id of a new node.
 pub(super) fn new_id(stem: &NodeId, host: &NodeId, key: &Sha256) -> NodeId {
     let label = host.as_str().split('.').next().unwrap_or_default().replace('_', "-");
     let room = NodeId::CHARS_MAX - stem.as_str().len() - "_-".len() - TAG_DIGITS;
-    // The names in a scale set differ at their end.
+    // Keeps the end of the label, because the host names in a scale set differ there.
     let label = &label[label.len().saturating_sub(room)..];
     format!("{stem}_{label}-{}", &key.to_string()[..TAG_DIGITS])
         .parse()

@@ -12,16 +12,16 @@ use crate::nodes::{self, NODES, NodeRecord, NodeState};
 use crate::suspensions::{self, Credential};
 
 impl ChangeSet<'_> {
-    /// Writes an admission rule.
+    /// Writes a join rule.
     pub fn put_rule(&mut self, record: &RuleRecord) {
         self.put(ADMISSION_RULES.at(AdmissionRule::id_of(&record.rule.name)), record);
     }
 }
 
-/// The expired tokens that each admission and each deletion of a node removes. More than one, because renewals add rows.
+/// The expired JWTs to delete at each enrolment and each deletion of a node. More than one, because renewals add rows.
 const TOKENS_DELETED_AT_ONCE: usize = 8;
 
-/// Keeps the record of a compromised client that is revoked already, which blocks it in earlier versions.
+/// Keeps the record of a compromised, already revoked client from expiring. In earlier versions, that record is the block.
 pub fn end_release(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Result<(), Abort> {
     if let Some(admission) = super::admission(change_set.view, &record.identity)? {
         delete_admission(change_set, record)?;
@@ -30,7 +30,7 @@ pub fn end_release(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Resul
     Ok(())
 }
 
-/// Records a client again that was deleted after its expiry, as revoked. Refuses any other node.
+/// Recreates, as revoked, the record of a client that was deleted after its expiry. Refuses any other node.
 pub fn block_deleted(
     change_set: &mut ChangeSet<'_>,
     identity: &SpiffeId,
@@ -63,7 +63,7 @@ pub(crate) fn delete_expired_tokens(change_set: &mut ChangeSet<'_>) -> Result<()
     Ok(change_set.delete_first(&expired, TOKENS_DELETED_AT_ONCE)?)
 }
 
-/// Lets rules admit a revoked node again, and its record expire. Returns false if no rule has admitted it.
+/// Lets join rules enrol a revoked node again, and lets its record expire. Returns false if no rule has enrolled the node.
 pub(crate) fn release_admission(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Result<bool, Abort> {
     let admission = super::admission(change_set.view, &record.identity)?;
     let Some((admission, newest)) = admission.zip(nodes::cert(change_set.view, &record.newest)?) else {
@@ -74,7 +74,7 @@ pub(crate) fn release_admission(change_set: &mut ChangeSet<'_>, record: &NodeRec
     Ok(true)
 }
 
-/// Deletes the rows which say that a rule has admitted a node.
+/// Deletes the rows which say that a join rule has enrolled a node.
 pub(crate) fn delete_admission(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Result<(), Abort> {
     if admission(change_set.view, &record.identity)?.is_some() {
         change_set.delete(ADMISSIONS.at(&record.identity));
@@ -85,7 +85,7 @@ pub(crate) fn delete_admission(change_set: &mut ChangeSet<'_>, record: &NodeReco
     Ok(())
 }
 
-/// Suspends the admission rules that match.
+/// Suspends the join rules that match.
 pub fn suspend_admission_rules(
     change_set: &mut ChangeSet<'_>,
     matches: impl Fn(&RuleRecord) -> bool,

@@ -1,4 +1,4 @@
-//! Decides what a credential gives now. A right is checked when it is used.
+//! Decides what a credential currently permits. A right is checked when it is used.
 
 use certus_pki::UnixTime;
 
@@ -11,16 +11,16 @@ use crate::tokens::{AnyToken, service_token, token};
 /// The rights that a credential currently gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permit {
-    /// A token admits holders; an account or a rule gives certificates.
+    /// A token enrols nodes or accounts; an account or a rule gives certificates.
     Open,
-    /// A token admits no new holders. Those that it admitted are not affected.
+    /// A token enrols no new nodes or accounts. Those already enrolled are not affected.
     Closed,
     /// An account or a rule gives no certificate until an admin confirms it.
     Suspended {
         /// The start of the suspension.
         since: UnixTime,
     },
-    /// The credential has ended, or does not exist.
+    /// The credential was revoked or deactivated, or does not exist.
     Ended,
 }
 

@@ -16,21 +16,21 @@ pub fn all_incidents(view: &dyn View) -> Result<Vec<Incident>, StoreError> {
     INCIDENTS.span().all(view)
 }
 
-/// Returns the suspensions of a credential, also the confirmed ones.
+/// Returns the suspensions of a credential, including confirmed suspensions.
 pub fn suspensions_of(view: &dyn View, credential: Credential) -> Result<Vec<Suspension>, StoreError> {
     SUSPENSIONS.under(Slash(credential)).all(view)
 }
 
 /// Returns the numbers of the incidents that keep a credential suspended.
 pub fn open_incidents(view: &dyn View, credential: Credential) -> Result<Vec<u64>, StoreError> {
-    let open = suspensions_of(view, credential)?.into_iter().filter(|one| one.confirmed.is_none());
-    Ok(open.map(|one| one.incident).collect())
+    let open = suspensions_of(view, credential)?.into_iter().filter(|suspension| suspension.confirmed.is_none());
+    Ok(open.map(|suspension| suspension.incident).collect())
 }
 
-/// Returns true if the theft of its client suspends an account. Only a confirmation that names the account ends that.
+/// Returns true if an account is suspended because its ACME client was compromised. It must then be confirmed by name.
 pub fn is_stolen_account(view: &dyn View, account: AccountId) -> Result<bool, StoreError> {
     let open = open_incidents(view, Credential::Account(account))?;
-    Ok(all_incidents(view)?.iter().any(|one| one.is_of_account() && open.contains(&one.number)))
+    Ok(all_incidents(view)?.iter().any(|incident| incident.is_of_account() && open.contains(&incident.number)))
 }
 
 /// Returns the suspended credentials of one kind, each with the start of its suspension.
@@ -61,9 +61,9 @@ pub fn suspended(view: &dyn View, kind: Suspendable) -> Result<Vec<(Credential, 
     })
 }
 
-/// Returns the incidents that a confirmation is for: those in `names`, or else the last one.
+/// Returns the incidents that a confirmation is for: those in `names`, or else the last incident.
 ///
-/// It refuses to guess if the intrusion at `since` may as well be that of another incident which has suspensions.
+/// Without `names`, refuses if the intrusion at `since` could also belong to another incident that has suspensions.
 pub fn confirmed_incidents(
     view: &dyn View,
     kind: Suspendable,
@@ -71,15 +71,15 @@ pub fn confirmed_incidents(
     since: UnixTime,
 ) -> Result<Result<Vec<Incident>, RuleRefusal>, StoreError> {
     let mut all = all_incidents(view)?;
-    all.retain(|one| !one.is_of_account());
+    all.retain(|incident| !incident.is_of_account());
     let mut numbers = BTreeSet::new();
     for (credential, _) in suspended(view, kind)? {
         numbers.extend(open_incidents(view, credential)?);
     }
-    let open: Vec<Incident> = all.iter().filter(|one| numbers.contains(&one.number)).cloned().collect();
+    let open: Vec<Incident> = all.iter().filter(|incident| numbers.contains(&incident.number)).cloned().collect();
     if names.is_empty() {
         let last = all.last();
-        let is_unclear = open.iter().any(|one| Some(one) != last && since <= one.at);
+        let is_unclear = open.iter().any(|incident| Some(incident) != last && since <= incident.at);
         return Ok(if is_unclear {
             Err(RuleRefusal::WhichIncident { open })
         } else {
@@ -87,12 +87,12 @@ pub fn confirmed_incidents(
         });
     }
     let find = |name: &String| {
-        let is_named = |one: &&Incident| {
-            one.number.to_string() == *name || one.name == *name || one.name.ends_with(&format!("/{name}"))
+        let is_named = |incident: &&Incident| {
+            incident.number.to_string() == *name || incident.name == *name || incident.name.ends_with(&format!("/{name}"))
         };
-        // The same id can be stolen twice.
+        // The same id can be compromised twice.
         match (
-            all.iter().find(|one| one.number.to_string() == *name),
+            all.iter().find(|incident| incident.number.to_string() == *name),
             &all.iter().filter(is_named).collect::<Vec<_>>()[..],
         ) {
             (Some(one), _) | (None, &[one]) => Ok(one.clone()),

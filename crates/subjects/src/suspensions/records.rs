@@ -7,18 +7,18 @@ use certus_pki::{Sha256, TokenId, UnixTime};
 use crate::apps::{AccountId, RuleId};
 use crate::format::Persist;
 
-/// A credential that admits a holder, or lets it get certificates. An approval is a token.
+/// A credential that enrols a node or an account, or authorizes certificates. An approval counts as a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Credential {
-    /// A token for nodes.
+    /// A join token.
     Token(TokenId),
-    /// A token for ACME accounts.
+    /// EAB credentials for ACME accounts.
     ServiceToken(TokenId),
     /// An ACME account.
     Account(AccountId),
-    /// A rule for a workload.
+    /// A workload rule.
     Rule(RuleId),
-    /// An admission rule, by [`AdmissionRule::id_of`](crate::rules::AdmissionRule::id_of).
+    /// A join rule, by [`AdmissionRule::id_of`](crate::rules::AdmissionRule::id_of).
     Admission(Sha256),
 }
 
@@ -37,10 +37,10 @@ pub struct Incident {
 }
 
 impl Incident {
-    /// The prefix of the name of a stolen ACME client's incident.
+    /// The name prefix of a compromised ACME client's incident.
     pub(crate) const OF_ACCOUNT: &str = "account/";
 
-    /// Returns true if an ACME client was reported. Its thief changes nothing on record, so no time rules him out.
+    /// Returns true if an ACME client was reported. Its attacker changes no record, so no time can clear the account.
     pub(crate) fn is_of_account(&self) -> bool {
         self.name.starts_with(Incident::OF_ACCOUNT)
     }
@@ -62,7 +62,7 @@ impl fmt::Display for Incident {
 #[record(kind = 0x64, events(confirmed))]
 pub struct Suspension {
     pub incident: u64,
-    /// The time and the audit record of its confirmation. An intruder may have made that too.
+    /// The time and the audit record of the confirmation. An attacker may have made the confirmation too.
     pub confirmed: Option<(UnixTime, u64)>,
 }
 
@@ -71,8 +71,8 @@ pub struct Suspension {
 pub enum Suspendable {
     /// ACME accounts.
     Accounts = 1,
-    /// Rules for workloads.
+    /// Workload rules.
     WorkloadRules = 2,
-    /// Admission rules.
+    /// Join rules.
     AdmissionRules = 3,
 }

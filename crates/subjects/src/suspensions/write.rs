@@ -17,18 +17,18 @@ pub fn open_incident(change_set: &mut ChangeSet<'_>, node: &SpiffeId) -> Result<
     open_named(change_set, format!("{}/{}", node.role, node.id), record.map(|record| record.admitted_at))
 }
 
-/// Makes the theft of a manager before the restore at `at` the incident of this command. That manager may be on no record.
+/// Makes a manager's compromise before the restore at `at` the incident of this command. That manager may be unrecorded.
 pub fn open_for_restore(change_set: &mut ChangeSet<'_>, at: UnixTime) -> Result<(), Abort> {
     open_named(change_set, "lost-manager".to_owned(), Some(at))
 }
 
-/// Makes the theft of an ACME client the incident of this command. A repeated report continues its incident.
+/// Makes the compromise of an ACME client the incident of this command. A repeated report continues its incident.
 pub(crate) fn open_for_account(change_set: &mut ChangeSet<'_>, account: &AccountId) -> Result<(), Abort> {
     let suspended_since = apps::suspended_since(change_set.view, account)?;
     open_named(change_set, format!("{}{account}", Incident::OF_ACCOUNT), suspended_since)
 }
 
-/// Opens an incident, or continues one with this name from `continues_since` or later.
+/// Opens an incident, or continues an incident with this name that was reported at or after `continues_since`.
 fn open_named(
     change_set: &mut ChangeSet<'_>,
     name: String,
@@ -38,7 +38,7 @@ fn open_named(
         return Ok(());
     }
     let all = all_incidents(change_set.view)?;
-    let is_same = |one: &&Incident| one.name == name && continues_since.is_some_and(|since| since <= one.at);
+    let is_same = |incident: &&Incident| incident.name == name && continues_since.is_some_and(|since| since <= incident.at);
     let number = match all.iter().rfind(is_same) {
         Some(known) => known.number,
         None => {
@@ -62,7 +62,7 @@ pub fn recover_incidents(
     let mut all = all_incidents(change_set.view)?;
     let mut numbers = Vec::new();
     for (name, at) in lost.iter().cloned() {
-        let known = all.iter().find(|one| one.name == name && one.at == at).map(|one| one.number);
+        let known = all.iter().find(|incident| incident.name == name && incident.at == at).map(|incident| incident.number);
         let number = known.unwrap_or(all.len() as u64 + 1);
         if known.is_none() {
             all.push(Incident { number, name, at, audit: change_set.next_audit_number() });
@@ -77,7 +77,7 @@ pub fn put_incident(change_set: &mut ChangeSet<'_>, incident: &Incident) {
     change_set.put(INCIDENTS.at(incident.number), incident);
 }
 
-/// Deletes the suspensions of a rule that is set anew or removed.
+/// Deletes the suspensions of a rule that is set again or removed.
 pub(crate) fn forget(change_set: &mut ChangeSet<'_>, credential: Credential) -> Result<(), Abort> {
     for suspension in suspensions_of(change_set.view, credential)? {
         change_set.delete(SUSPENSIONS.at((Slash(credential), suspension.incident)));
@@ -85,7 +85,7 @@ pub(crate) fn forget(change_set: &mut ChangeSet<'_>, credential: Credential) -> 
     Ok(())
 }
 
-/// Confirms a credential for all its incidents, because an admin has named it.
+/// Confirms a credential for all its incidents, because an admin has named the credential.
 pub fn confirm_named(change_set: &mut ChangeSet<'_>, credential: Credential) -> Result<(), Abort> {
     for incident in open_incidents(change_set.view, credential)? {
         let confirmed = Some((change_set.at, change_set.next_audit_number()));
