@@ -105,7 +105,10 @@ fn stolen_operators(
         BlockTarget::Address(address) => blocks::clients_with_address(view, address)?,
         BlockTarget::Subject(subject) => {
             let admitted = rules::admitted(view)?.into_iter();
-            admitted.filter(|(_, admission)| admission.subject == *subject).map(|(node, _)| node.identity).collect()
+            admitted
+                .filter(|(_, admission)| admission.subject == *subject)
+                .map(|(node, _)| node.identity)
+                .collect()
         }
     };
     let mut stolen = Vec::new();

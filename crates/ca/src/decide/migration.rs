@@ -152,7 +152,10 @@ fn implied_incidents(view: &dyn View) -> Result<Implied, StoreError> {
         incidents.extend(name.map(|name| Incident { number, name, at: record.at, audit: record.number }));
     })?;
     let of = |(credential, since): (Credential, UnixTime)| {
-        incidents.iter().filter(move |incident| since <= incident.at).map(move |incident| (credential, incident.number))
+        incidents
+            .iter()
+            .filter(move |incident| since <= incident.at)
+            .map(move |incident| (credential, incident.number))
     };
     let suspensions = all.into_iter().flat_map(of).collect();
     Ok((incidents, suspensions))

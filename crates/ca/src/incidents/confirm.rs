@@ -72,7 +72,8 @@ impl Confirmation {
     ) -> Result<bool, Abort> {
         let Some(incidents) = &self.incidents else { return Ok(true) };
         let all = suspensions::suspensions_of(change_set.view, credential)?;
-        let is_meant = |suspension: &Suspension| incidents.iter().any(|incident| incident.number == suspension.incident);
+        let is_meant =
+            |suspension: &Suspension| incidents.iter().any(|incident| incident.number == suspension.incident);
         if !all.iter().any(|suspension| is_meant(suspension) && suspension.confirmed.is_none()) {
             return Ok(all.iter().all(|suspension| suspension.confirmed.is_some()));
         }

@@ -214,9 +214,10 @@ fn root_returned(change_set: &mut ChangeSet<'_>, root: &Sha256) -> Result<(), Ab
 /// Opens the task to replace the root if an issuer reveals a lost root after a manager's compromise was reported.
 fn issuer_returned(change_set: &mut ChangeSet<'_>, lost_at: UnixTime) -> Result<(), Abort> {
     let view = change_set.view;
-    let has_theft =
-        suspensions::all_incidents(view)?.iter().any(|incident| incident.is_of_manager() && incident.at >= lost_at)
-            || journal::last_restore(view)?.is_some_and(|restore| restore.salted.is_some());
+    let has_theft = suspensions::all_incidents(view)?
+        .iter()
+        .any(|incident| incident.is_of_manager() && incident.at >= lost_at)
+        || journal::last_restore(view)?.is_some_and(|restore| restore.salted.is_some());
     let is_needed =
         has_theft && !issuers::has_stray_root(view)? && issuers::has_stray_root(&change_set.after())?;
     checklist::add_tasks(change_set, &Cause::Restore, is_needed.then_some(Task::ReplaceRoot))
@@ -270,7 +271,9 @@ fn after_theft_of_keys(change_set: &ChangeSet<'_>, had_root: bool) -> Result<Vec
     // The managers know a refused worker only while it calls, and an attacker could call in any name.
     let restore = journal::last_restore(view)?.filter(|restore| !restore.is_drill);
     let lifetime = change_set.cluster.longest_lifetime();
-    tasks.extend(restore.filter(|restore| change_set.at <= restore.at.plus(lifetime)).map(|_| Task::LostWorkers));
+    tasks.extend(
+        restore.filter(|restore| change_set.at <= restore.at.plus(lifetime)).map(|_| Task::LostWorkers),
+    );
     tasks.extend(settings::webhook(view)?.map(|_| Task::Webhook));
     Ok(tasks)
 }

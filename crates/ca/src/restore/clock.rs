@@ -100,8 +100,10 @@ fn revoke_missed_services(change_set: &mut ChangeSet<'_>, from: UnixTime) -> Res
     for cert in apps::live_service_certs(view, to)?.into_iter().filter(|cert| cert.not_after <= from) {
         let has_ended = match &cert.holder {
             ServiceHolder::Account { account, .. } => {
-                let of_account = apps::service_account(view, account)?.and_then(|account| account.deactivated_at);
-                let of_token = tokens::service_token(view, &account.token)?.and_then(|token| token.revoked_at);
+                let of_account =
+                    apps::service_account(view, account)?.and_then(|account| account.deactivated_at);
+                let of_token =
+                    tokens::service_token(view, &account.token)?.and_then(|token| token.revoked_at);
                 of_account.max(of_token) > Some(to)
             }
             ServiceHolder::Workload { node, workload } => {

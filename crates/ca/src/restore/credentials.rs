@@ -184,7 +184,8 @@ pub(super) fn recover_token(
     }
     revoke_since(change_set, lost_at, |cert| {
         matches!(&cert.holder, ServiceHolder::Account { account, .. } if account.token == *id)
-            && (is_revoked || !cert.names.iter().all(|name| permitted.iter().any(|allowed| allowed.permits(name))))
+            && (is_revoked
+                || !cert.names.iter().all(|name| permitted.iter().any(|allowed| allowed.permits(name))))
     })
 }
 

@@ -43,7 +43,8 @@ pub(crate) fn recover_withdrawal(
         Withdrawal::Id { node, subject, is_lost: true } => {
             blocks::take_id(change_set, node, subject);
             // The subject may have joined again since the restore.
-            let holds_it = rules::admission(view, node)?.is_some_and(|admission| admission.subject == *subject);
+            let holds_it =
+                rules::admission(view, node)?.is_some_and(|admission| admission.subject == *subject);
             let until = if holds_it { change_set.at.plus(Lifetime::from_secs(1)) } else { entry.at };
             end_keys(change_set, node, until, lost_at)?;
         }
@@ -97,7 +98,10 @@ pub(crate) fn recover_withdrawal(
         Withdrawal::Signed { issuer, owner, certs } => {
             issuers::recover_issuer_certs(change_set, issuer, owner, certs)?;
             is_routine = true;
-            if suspensions::all_incidents(view)?.iter().any(|incident| incident.is_of_manager() && incident.at >= lost_at) {
+            if suspensions::all_incidents(view)?
+                .iter()
+                .any(|incident| incident.is_of_manager() && incident.at >= lost_at)
+            {
                 has_distrusted = incidents::distrust_lost(change_set)?;
             }
         }
@@ -143,8 +147,10 @@ pub(crate) fn recover_withdrawal(
         other.withdrawal.subject() != entry.withdrawal.subject()
             || matches!(other.withdrawal, Withdrawal::Revocations { .. })
     });
-    let entries =
-        anew.into_iter().map(|other| (other, returned_by.clone())).chain([(entry.clone(), returned_by.clone())]);
+    let entries = anew
+        .into_iter()
+        .map(|other| (other, returned_by.clone()))
+        .chain([(entry.clone(), returned_by.clone())]);
     Ok(journal::append(change_set, head, entries.collect())?)
 }
 
@@ -224,7 +230,8 @@ fn name_source(
     let mut sources = blocks::name_sources(change_set.view)?;
     sources.all.push(source.clone());
     let rules = blocks::login_rules(change_set.view)?;
-    Ok(!suspects.is_empty() || rules.iter().flat_map(|rule| sources.missed_by(rule)).any(|missed| missed == source))
+    Ok(!suspects.is_empty()
+        || rules.iter().flat_map(|rule| sources.missed_by(rule)).any(|missed| missed == source))
 }
 
 /// Revokes the certificates of a node that was enrolled before `at`, including an expired certificate that could renew.

@@ -24,7 +24,10 @@ pub(crate) fn record_report(
 ) -> Result<(), Abort> {
     change_set.require_manager(by)?;
     let (view, at) = (change_set.view, change_set.at);
-    let revocations = revocations.iter().map(|revocation| Revocation { at: revocation.at.min(at), ..*revocation }).collect();
+    let revocations = revocations
+        .iter()
+        .map(|revocation| Revocation { at: revocation.at.min(at), ..*revocation })
+        .collect();
     let kept = KeptTrust::default().with_revocations(revocations).with_distrusted(distrusted.to_vec());
     let new = journal::new_report(view, node, journal::unconfirmed(view, at, &kept)?, at)?;
     let Some(((slot, report), head)) = new.zip(journal::head(view)?) else {
@@ -79,7 +82,9 @@ pub(super) fn revoke_kept(
     let kept = KeptTrust::default().with_revocations(revocations.to_vec());
     let mut lost = journal::unconfirmed(change_set.view, change_set.at, &kept)?.revocations;
     // A node's expired certificate may still renew, or may have done so since the restore (I10).
-    for expired in revocations.iter().filter(|revocation| by.is_none() && revocation.not_after < change_set.at) {
+    for expired in
+        revocations.iter().filter(|revocation| by.is_none() && revocation.not_after < change_set.at)
+    {
         if nodes::cert(change_set.view, &expired.cert)?.is_some()
             && journal::is_unconfirmed_revocation(change_set.view, &expired.cert)?
         {

@@ -47,7 +47,9 @@ struct Outdated {
 /// Returns the valid certificates that may be in use and that chain only to the previous root. A rotation does not finish
 /// by itself while there are any.
 pub fn finish_waits_for(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
-    let in_use = outdated(view, now)?.into_iter().filter(|candidate| usage.may_be_in_use(candidate, candidate.has_followed));
+    let in_use = outdated(view, now)?
+        .into_iter()
+        .filter(|candidate| usage.may_be_in_use(candidate, candidate.has_followed));
     let nodes = Standings::read(view, now)?.nodes_below_former_root()?;
     Ok(in_use.map(|candidate| Holder::Service(candidate.cert)).chain(nodes).collect())
 }

@@ -26,7 +26,8 @@ impl Effects {
     pub fn assign(&mut self, kind: HolderKind, outcome: Outcome, holders: BTreeSet<String>, is_all: bool) {
         let subject = Subject::Holder(kind);
         let mut take = |outcome| {
-            let at = self.effects.iter().position(|effect| (effect.subject, effect.outcome) == (subject, outcome));
+            let at =
+                self.effects.iter().position(|effect| (effect.subject, effect.outcome) == (subject, outcome));
             let none = Effect { subject, outcome, count: 0, names: Vec::new(), until: None };
             at.map_or(none, |at| self.effects.remove(at))
         };

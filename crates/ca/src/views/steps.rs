@@ -96,7 +96,8 @@ fn nodes_to_renew(
         let has_removed_name = matches!(&holder, Holder::Node(HolderKind::Worker, record)
             if record.state == NodeState::Active && tokens::has_removed_name(view, record)?);
         if has_removed_name
-            || standing.is_some_and(|standing| standing.notice == Notice::Directive && standing.renew_now.is_some())
+            || standing
+                .is_some_and(|standing| standing.notice == Notice::Directive && standing.renew_now.is_some())
         {
             due.push(node.clone());
         }

@@ -118,7 +118,8 @@ fn has_access(view: &dyn View, person: &SpiffeId, now: UnixTime) -> Result<bool,
 
 /// Returns the subjects whose JWTs have contained `address`.
 pub fn subjects_with(view: &dyn View, address: &str) -> Result<Vec<TokenSubject>, StoreError> {
-    let known = ADDRESSES.span().filter(view, |known| known.all.iter().any(|candidate| candidate == address))?;
+    let known =
+        ADDRESSES.span().filter(view, |known| known.all.iter().any(|candidate| candidate == address))?;
     let mut subjects = Vec::from_iter(known.into_iter().map(|known| known.subject));
     // Earlier versions recorded no addresses, but most ids of people are derived from an address.
     let history = History::of(view)?;

@@ -159,8 +159,10 @@ pub fn end_block(change_set: &mut ChangeSet<'_>, block: Block, by: &SpiffeId) {
 pub fn note_end(ended: &mut Vec<Block>, block: Block, is_suspect: bool) {
     // A block that was narrowed before its removal is restored with all its required claims.
     let earlier = ended.iter().find(|earlier| earlier.target == block.target);
-    let block =
-        Block { required: earlier.map_or(block.required, |known| known.required.with(block.required)), ..block };
+    let block = Block {
+        required: earlier.map_or(block.required, |known| known.required.with(block.required)),
+        ..block
+    };
     ended.retain(|earlier| earlier.target != block.target);
     let is_machine = matches!(&block.target, BlockTarget::Id(id) if id.role != Role::Client);
     ended.extend((is_suspect && !is_machine).then_some(block));
@@ -176,7 +178,8 @@ pub fn set_again<'a>(
         let required = known.map_or(required, |known| known.with(required));
         let again = Block { message, required, ..new_block(change_set.view, target, by, at, reason)? };
         let covered = covered_nodes(change_set.view, &again)?;
-        if known != Some(required) && covered.iter().all(|node| Some(&node.identity) != change_set.by.as_ref())
+        if known != Some(required)
+            && covered.iter().all(|node| Some(&node.identity) != change_set.by.as_ref())
         {
             enforce(change_set, &again)?;
         }

@@ -24,7 +24,8 @@ pub fn record_addresses(
     addresses.iter().try_for_each(|address| check_text("address", address))?;
     let mut all: Vec<String> = Vec::new();
     for address in addresses.iter().cloned().chain(super::addresses(change_set.view, subject)?) {
-        let is_blocked = || block(change_set.view, &BlockTarget::address(&address)).map(|found| found.is_some());
+        let is_blocked =
+            || block(change_set.view, &BlockTarget::address(&address)).map(|found| found.is_some());
         if !all.contains(&address) && (all.len() < ADDRESSES_MAX || is_blocked()?) {
             all.push(address);
         }

@@ -45,7 +45,9 @@ pub fn add_sources(
         return Ok(Unproven::default());
     }
     let void = |absence: &Absence| {
-        let missed = sources.missed(&absence.client).filter(|source| new.iter().any(|added| added.id() == source.id()));
+        let missed = sources
+            .missed(&absence.client)
+            .filter(|source| new.iter().any(|added| added.id() == source.id()));
         absence.claims.among(missed.map(|source| source.claims).collect())
     };
     let mut changed = AddressClaims::NONE;
@@ -125,8 +127,10 @@ pub(super) fn expect_upn(change_set: &mut ChangeSet<'_>, required: AddressClaims
     if required == AddressClaims::ALL || !required.covers(claims) || was_sent {
         return Ok(());
     }
-    let unknown =
-        known.clients.into_iter().map(|client| LoginClient { issuer: client.issuer, ..LoginClient::default() });
+    let unknown = known
+        .clients
+        .into_iter()
+        .map(|client| LoginClient { issuer: client.issuer, ..LoginClient::default() });
     record_name_sources(
         change_set,
         &Vec::from_iter(unknown.map(|client| NameSource { client, claims, is_presumed: false })),

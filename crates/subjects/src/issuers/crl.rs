@@ -96,7 +96,8 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
 }
 
 fn entries<'a>(revocations: impl Iterator<Item = &'a Revocation>) -> Vec<RevokedCert> {
-    let listed = |entry: &Revocation| RevokedCert { serial: entry.cert.serial, at: entry.at, reason: entry.reason };
+    let listed =
+        |entry: &Revocation| RevokedCert { serial: entry.cert.serial, at: entry.at, reason: entry.reason };
     let mut revoked: Vec<RevokedCert> = revocations.map(listed).collect();
     revoked.sort_by_key(|revoked| revoked.serial);
     revoked.dedup_by_key(|revoked| revoked.serial);

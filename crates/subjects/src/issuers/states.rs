@@ -278,8 +278,9 @@ pub fn lost_with_distrusted(
 ) -> Result<BTreeSet<Sha256>, StoreError> {
     let mut lost = returned_issuers(view)?;
     let recorded = on_record.iter().filter(|issuer| issuer.implicates_its_manager());
-    let mut keys =
-        BTreeSet::from_iter(recorded.flat_map(|known| [known.key_hash, known.owner.unwrap_or(known.key_hash)]));
+    let mut keys = BTreeSet::from_iter(
+        recorded.flat_map(|known| [known.key_hash, known.owner.unwrap_or(known.key_hash)]),
+    );
     keys.extend(unrecorded_distrusted(view, now)?.iter().map(|issuer| issuer.key_hash));
     // A manager's oldest issuer changes at each expiry.
     while let Some(place) = lost.iter().position(|(owner, key)| keys.contains(owner) || keys.contains(key)) {

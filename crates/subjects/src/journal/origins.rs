@@ -116,7 +116,9 @@ pub(crate) fn has_lost_successor(
     now: UnixTime,
 ) -> Result<bool, StoreError> {
     let is_of_successor = |receipt: &Receipt| match &receipt.origin {
-        CertOrigin::Token { token, .. } => token.as_ref().map(|(record, _)| record.token) != worker.admitted_by,
+        CertOrigin::Token { token, .. } => {
+            token.as_ref().map(|(record, _)| record.token) != worker.admitted_by
+        }
         CertOrigin::Rule(_) => true,
         CertOrigin::Program(_) | CertOrigin::Workload(_) => false,
     };

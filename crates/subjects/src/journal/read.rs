@@ -161,7 +161,8 @@ pub fn covers(
     reached: Epoch,
 ) -> Result<bool, StoreError> {
     // A recovery during a pending restore inherits the time of the backup.
-    let first = restores(view)?.into_iter().find(|other| other.data_at == restore.data_at && other.is_pending);
+    let first =
+        restores(view)?.into_iter().find(|other| other.data_at == restore.data_at && other.is_pending);
     let from = last_committed(view, first.as_ref().unwrap_or(restore))?;
     Ok(complete_from <= from && reached.generation <= from.generation)
 }
@@ -282,8 +283,9 @@ pub fn is_from_lost_restore(view: &dyn View, holder: &SpiffeId, id: &CertId) -> 
         CertOrigin::Program(_) | CertOrigin::Workload(_) => false,
     };
     let restores = restores(view)?;
-    let is_on_record =
-        restores.iter().any(|restore| restore.from.generation == generation || restore.generation == generation);
+    let is_on_record = restores
+        .iter()
+        .any(|restore| restore.from.generation == generation || restore.generation == generation);
     Ok(is_new && !is_on_record)
 }
 

@@ -91,7 +91,8 @@ pub fn new_report(
     let all = reports(view)?;
     let KeptTrust { mut revocations, mut distrusted, .. } = unconfirmed;
     for known in all.iter().filter(|known| known.counts && (known.report.is_listed || !is_listed)) {
-        revocations.retain(|new| known.report.revocations.iter().all(|revocation| revocation.cert != new.cert));
+        revocations
+            .retain(|new| known.report.revocations.iter().all(|revocation| revocation.cert != new.cert));
         distrusted.retain(|new| known.report.distrusted.iter().all(|issuer| issuer.key_hash != new.key_hash));
     }
     revocations.truncate(REPORTED_AT_ONCE);

@@ -180,7 +180,8 @@ impl Rights {
             }
             Rights::Signed(issuer) => {
                 let (issuer, ever) = (*issuer, UnixTime::default());
-                let known = issuers::all_issuers(view, ever)?.into_iter().find(|known| known.key_hash == issuer);
+                let known =
+                    issuers::all_issuers(view, ever)?.into_iter().find(|known| known.key_hash == issuer);
                 // An approval records an issuer without a manager. That issuer's journal entry dates from the lost period.
                 let Some(owner) = known.and_then(|known| known.owner) else { return Ok(None) };
                 Some(Withdrawal::Signed { issuer, owner, certs: issuers::issuer_certs(view, &issuer, ever)? })
@@ -205,8 +206,11 @@ fn remainder(
 ) -> Result<Remainder, StoreError> {
     let open = suspensions::open_incidents(view, credential)?;
     let all = if open.is_empty() { Vec::new() } else { suspensions::all_incidents(view)? };
-    let incidents =
-        all.into_iter().filter(|incident| open.contains(&incident.number)).map(|incident| (incident.name, incident.at)).collect();
+    let incidents = all
+        .into_iter()
+        .filter(|incident| open.contains(&incident.number))
+        .map(|incident| (incident.name, incident.at))
+        .collect();
     Ok(Remainder { content, incidents })
 }
 

@@ -139,7 +139,8 @@ fn accept(change_set: &ChangeSet<'_>, signature: &RootSignature) -> Result<(), A
         }
     }
     let valid = valid_signatures(change_set.view, change_set.at)?;
-    let others = valid.iter().filter(|other| other.root == signature.root && other.id() != signature.id()).count();
+    let others =
+        valid.iter().filter(|other| other.root == signature.root && other.id() != signature.id()).count();
     if others >= ROOT_SIGNATURES_MAX {
         let allowed = format!("at most {ROOT_SIGNATURES_MAX}: wait until one expires, or rotate the root");
         return Err(Refusal::out_of_bounds("valid signatures of one root", allowed, others + 1).into());

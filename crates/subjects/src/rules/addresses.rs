@@ -30,8 +30,9 @@ pub fn addresses_by_claim(claims: &TokenClaims) -> Vec<String> {
 /// Returns each address of [`addresses_by_claim`] with the claims that have it.
 pub fn claims_of_addresses(by_claim: &[String]) -> Vec<(&str, AddressClaims)> {
     let pairs = || by_claim.iter().zip(AddressClaims::NAMED).filter(|(address, _)| is_address(address));
-    let claims_with =
-        |address| pairs().filter(|(candidate, _)| *candidate == address).map(|(_, (_, claim))| claim).collect();
+    let claims_with = |address| {
+        pairs().filter(|(candidate, _)| *candidate == address).map(|(_, (_, claim))| claim).collect()
+    };
     pairs().map(|(address, _)| (address.as_str(), claims_with(address))).collect()
 }
 

@@ -98,7 +98,11 @@ fn check_issuer(rule: &AdmissionRule) -> Result<(), Diagnostic> {
 fn check_claims(rule: &AdmissionRule) -> Result<(), Diagnostic> {
     let is_malformed =
         |value: &String| value.is_empty() || value.strip_suffix('*').unwrap_or(value).contains('*');
-    match rule.claims.iter().find(|condition| condition.claim.is_empty() || condition.values.iter().any(is_malformed)) {
+    match rule
+        .claims
+        .iter()
+        .find(|condition| condition.claim.is_empty() || condition.values.iter().any(is_malformed))
+    {
         Some(one) => Err(invalid(
             "a claim",
             "NAME=VALUE, with no empty value, and `*` only at the end",

@@ -77,8 +77,11 @@ pub fn choose<'a>(verdicts: &'a [Verdict], wish: &Wish<'_>) -> Result<(&'a Candi
     matching.retain(|(candidate, _)| candidate.suspended_at.is_none());
     // A pod cannot name a rule. Service account rules precede namespace rules, and database rules precede options.
     if matching.iter().all(|(candidate, _)| candidate.rule.is_for_pods()) {
-        let conditions = |rule: &AdmissionRule| rule.claims.iter().filter(|condition| condition.values != ["*"]).count();
-        matching.sort_by_key(|(candidate, _)| (Reverse(conditions(&candidate.rule)), candidate.version.is_none()));
+        let conditions =
+            |rule: &AdmissionRule| rule.claims.iter().filter(|condition| condition.values != ["*"]).count();
+        matching.sort_by_key(|(candidate, _)| {
+            (Reverse(conditions(&candidate.rule)), candidate.version.is_none())
+        });
         matching.truncate(1);
     }
     match matching[..] {

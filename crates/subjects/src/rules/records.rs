@@ -88,9 +88,9 @@ impl Condition {
 
     /// Returns true if `value` is allowed.
     pub fn allows(&self, value: &str) -> bool {
-        self.values
-            .iter()
-            .any(|allowed| allowed.strip_suffix('*').map_or(allowed == value, |start| value.starts_with(start)))
+        self.values.iter().any(|allowed| {
+            allowed.strip_suffix('*').map_or(allowed == value, |start| value.starts_with(start))
+        })
     }
 
     /// Returns the allowed values as one text.
@@ -196,7 +196,10 @@ impl AdmissionRule {
     /// Returns true if this rule may refuse a subject that `former` has enrolled, or gives that subject fewer SANs.
     pub(crate) fn is_narrower_than(&self, former: &AdmissionRule) -> bool {
         (&self.issuer, &self.audience, self.role) != (&former.issuer, &former.audience, former.role)
-            || !self.claims.iter().all(|condition| former.claims.iter().any(|other| condition.includes(other)))
+            || !self
+                .claims
+                .iter()
+                .all(|condition| former.claims.iter().any(|other| condition.includes(other)))
             || !former.names.iter().all(|name| self.names.contains(name))
     }
 

@@ -23,14 +23,17 @@ pub fn suspensions_of(view: &dyn View, credential: Credential) -> Result<Vec<Sus
 
 /// Returns the numbers of the incidents that keep a credential suspended.
 pub fn open_incidents(view: &dyn View, credential: Credential) -> Result<Vec<u64>, StoreError> {
-    let open = suspensions_of(view, credential)?.into_iter().filter(|suspension| suspension.confirmed.is_none());
+    let open =
+        suspensions_of(view, credential)?.into_iter().filter(|suspension| suspension.confirmed.is_none());
     Ok(open.map(|suspension| suspension.incident).collect())
 }
 
 /// Returns true if an account is suspended because its ACME client was compromised. It must then be confirmed by name.
 pub fn is_stolen_account(view: &dyn View, account: AccountId) -> Result<bool, StoreError> {
     let open = open_incidents(view, Credential::Account(account))?;
-    Ok(all_incidents(view)?.iter().any(|incident| incident.is_of_account() && open.contains(&incident.number)))
+    Ok(all_incidents(view)?
+        .iter()
+        .any(|incident| incident.is_of_account() && open.contains(&incident.number)))
 }
 
 /// Returns the suspended credentials of one kind, each with the start of its suspension.
@@ -76,7 +79,8 @@ pub fn confirmed_incidents(
     for (credential, _) in suspended(view, kind)? {
         numbers.extend(open_incidents(view, credential)?);
     }
-    let open: Vec<Incident> = all.iter().filter(|incident| numbers.contains(&incident.number)).cloned().collect();
+    let open: Vec<Incident> =
+        all.iter().filter(|incident| numbers.contains(&incident.number)).cloned().collect();
     if names.is_empty() {
         let last = all.last();
         let is_unclear = open.iter().any(|incident| Some(incident) != last && since <= incident.at);
@@ -88,7 +92,9 @@ pub fn confirmed_incidents(
     }
     let find = |name: &String| {
         let is_named = |incident: &&Incident| {
-            incident.number.to_string() == *name || incident.name == *name || incident.name.ends_with(&format!("/{name}"))
+            incident.number.to_string() == *name
+                || incident.name == *name
+                || incident.name.ends_with(&format!("/{name}"))
         };
         // The same id can be compromised twice.
         match (

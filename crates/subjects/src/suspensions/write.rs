@@ -38,7 +38,9 @@ fn open_named(
         return Ok(());
     }
     let all = all_incidents(change_set.view)?;
-    let is_same = |incident: &&Incident| incident.name == name && continues_since.is_some_and(|since| since <= incident.at);
+    let is_same = |incident: &&Incident| {
+        incident.name == name && continues_since.is_some_and(|since| since <= incident.at)
+    };
     let number = match all.iter().rfind(is_same) {
         Some(known) => known.number,
         None => {
@@ -62,7 +64,10 @@ pub fn recover_incidents(
     let mut all = all_incidents(change_set.view)?;
     let mut numbers = Vec::new();
     for (name, at) in lost.iter().cloned() {
-        let known = all.iter().find(|incident| incident.name == name && incident.at == at).map(|incident| incident.number);
+        let known = all
+            .iter()
+            .find(|incident| incident.name == name && incident.at == at)
+            .map(|incident| incident.number);
         let number = known.unwrap_or(all.len() as u64 + 1);
         if known.is_none() {
             all.push(Incident { number, name, at, audit: change_set.next_audit_number() });

@@ -117,8 +117,9 @@ impl Comparison<'_> {
         for cert in self.written(CERTS)?.into_iter().filter(|cert| cert.revoked.is_some()) {
             let is_active =
                 nodes::node(self.after, &cert.node)?.is_some_and(|node| node.state == NodeState::Active);
-            if let Some(rule) =
-                rules::admission(self.after, &cert.node)?.and_then(|admission| admission.rule).filter(|_| is_active)
+            if let Some(rule) = rules::admission(self.after, &cert.node)?
+                .and_then(|admission| admission.rule)
+                .filter(|_| is_active)
             {
                 open.insert((
                     Subject::AdmissionRule,

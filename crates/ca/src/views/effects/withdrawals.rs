@@ -74,8 +74,9 @@ impl Comparison<'_> {
         if open.is_empty() || suspensions::permits(self.after, credential, self.now)? == Permit::Ended {
             return Ok(false);
         }
-        let all =
-            suspensions::all_incidents(self.after)?.into_iter().filter(|incident| open.contains(&incident.number));
+        let all = suspensions::all_incidents(self.after)?
+            .into_iter()
+            .filter(|incident| open.contains(&incident.number));
         let incidents: Vec<String> = all.map(|incident| incident.to_string()).collect();
         self.report.add(
             subject,
@@ -116,10 +117,13 @@ impl Comparison<'_> {
                     self.report.add(Subject::Block, Outcome::Unblocked, &block.target, block.at);
                     if let (BlockTarget::Id(id), Some(_)) = (&block.target, self.shared_ids(&block)?) {
                         let others = blocks::blocks_on_siblings(self.after, id)?;
-                        remaining.extend(others.into_iter().map(|other| (other.target.to_string(), other.at)));
+                        remaining
+                            .extend(others.into_iter().map(|other| (other.target.to_string(), other.at)));
                     }
                     remaining.extend(
-                        self.same_party(&block)?.into_iter().map(|other| (other.target.to_string(), other.at)),
+                        self.same_party(&block)?
+                            .into_iter()
+                            .map(|other| (other.target.to_string(), other.at)),
                     );
                 }
                 (Some(was), Some(is)) => {
