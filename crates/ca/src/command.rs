@@ -131,13 +131,13 @@ pub enum Command {
     } = 49,
     /// Changes an operator's grant.
     SetGrant { node: SpiffeId, grant: Grant, by: SpiffeId } = 48,
-    /// A restore, as earlier versions wrote it. See [`BeginGeneration`]. By a manager.
+    /// A restore, as earlier versions wrote it. See [`LifeCycleCommand::BeginGeneration`]. By a manager.
     Restore {
         /// The time at which the backup was made.
         made_at: UnixTime,
         by: SpiffeId,
     } = 50,
-    /// A recovery, as earlier versions wrote it. See [`BeginGeneration`]. By a manager.
+    /// A recovery, as earlier versions wrote it. See [`LifeCycleCommand::BeginGeneration`]. By a manager.
     Recover { by: SpiffeId } = 51,
     /// Permits the log and the state to use a feature.
     UseFeature {

@@ -49,7 +49,7 @@ struct Replacement<E> {
 impl Proxy {
     /// Replaces the listeners and peers. Unchanged ones stay. Where an address stays, new connections get the
     /// new settings, and open ones are checked by the new policy. Connections of removed listeners and peers
-    /// get their time to end ([`Times::drain`](crate::Times)).
+    /// get their time to end ([`Times::drain`](crate::spec::Times)).
     ///
     /// # Errors
     /// Those of [`Proxy::start`]. Then nothing has changed.

@@ -86,7 +86,7 @@ impl Proxy {
     }
 
     /// Stops accepting and gives open connections the time of their listener or peer
-    /// ([`Times::drain`](crate::Times)). Then closes them.
+    /// ([`Times::drain`](crate::spec::Times)). Then closes them.
     #[boxed]
     pub async fn shutdown(&self) {
         self.close_within(self.drain_limits().into_iter()).await;

@@ -1,4 +1,4 @@
-//! Typed rows. Each kind of row is declared once with [`rows`], with its key and its value.
+//! Typed rows. Each kind of row is declared once with `rows`, with its key and its value.
 
 mod hash;
 mod key;
@@ -216,7 +216,7 @@ impl<V> Span<V> {
         Row { table: self.table, key: Cow::Owned(key), prefix_len: self.prefix_len, value: PhantomData }
     }
 
-    /// Reads the rows with their encoded values, [`CHUNK`] at a time.
+    /// Reads the rows with their encoded values, `CHUNK` at a time.
     pub fn encoded(self, view: &dyn View) -> impl Iterator<Item = Result<Encoded<V>, StoreError>> {
         let (mut chunk, mut last, mut has_more) = (Vec::new().into_iter(), None, true);
         std::iter::from_fn(move || {

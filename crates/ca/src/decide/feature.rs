@@ -27,7 +27,7 @@ pub(super) fn use_feature(
             return Err(Refusal::FeatureUnknown { node: unasked.node, feature: feature.to_owned() }.into());
         }
         enable(change_set, feature)?;
-        change_set.audit(Some(by.clone()), Event::FeatureUsed { feature: feature.to_owned() }, None);
+        change_set.audit_by(by, Event::FeatureUsed { feature: feature.to_owned() });
     }
     Ok(Reply::FeatureUsed { feature: feature.to_owned() })
 }

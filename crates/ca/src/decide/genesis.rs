@@ -12,7 +12,7 @@ use certus_subjects::cluster::{self, CONSTANTS, ClusterConstants, ClusterState, 
 use certus_subjects::decision::{Abort, ChangeSet, Refusal, Reply};
 use certus_subjects::issuers::{check_issuer, check_signer_outlives, parse_certificate, put_issuer};
 use certus_subjects::limits::PLAN_TOLERANCE;
-use certus_subjects::nodes::{CertRecord, IssueReason, NodeRecord, NodeState, issue};
+use certus_subjects::nodes::{CertRecord, IssueReason, NodeRecord, issue};
 use certus_subjects::roots::{ROOTS, RootRecord};
 use certus_subjects::settings::{ROLE_IN_SUBJECT, check_settings};
 use certus_subjects::store::View;
@@ -68,7 +68,8 @@ pub(super) fn genesis(
     put_root(&mut change_set, &root, genesis.root_key_sealed.clone());
     put_issuer(&mut change_set, issuer);
     for (record, grant) in [(&manager, Grant::None), (&operator, Grant::Admin)] {
-        issue(&mut change_set, record, &initial_node(record, grant)?);
+        let sans = parse_certificate("certificate", &record.der)?.sans;
+        issue(&mut change_set, record, &NodeRecord::new(record.node.clone(), grant, sans, record.cert, at));
     }
     let event = Event::Initialised { cluster: genesis.cluster.clone(), root: root.key_hash() };
     change_set.audit(Some(operator.node), event, None);
@@ -124,21 +125,6 @@ fn check_initial_cert(
         issued_at: at,
         how: IssueReason::Initialised,
         revoked: None,
-    })
-}
-
-fn initial_node(record: &CertRecord, grant: Grant) -> Result<NodeRecord, Refusal> {
-    Ok(NodeRecord {
-        identity: record.node.clone(),
-        grant,
-        state: NodeState::Active,
-        sans: parse_certificate("certificate", &record.der)?.sans,
-        newest: record.cert,
-        previous: None,
-        admitted_at: record.issued_at,
-        admitted_by: None,
-        window_from: record.issued_at,
-        window_count: 1,
     })
 }
 

@@ -87,7 +87,7 @@ fn enter_generation(
         change_set.put(RESTORES.at(generation), &restore);
     }
     let Some(made_at) = backup_made_at else {
-        change_set.audit(Some(by.clone()), Event::Recovered { from, to }, None);
+        change_set.audit_by(by, Event::Recovered { from, to });
         return Ok(Reply::Recovered { epoch: to });
     };
     if replay::has_life_cycle(&change_set.cluster) {
@@ -95,7 +95,7 @@ fn enter_generation(
     }
     let tokens = revoke_all_tokens(change_set)?;
     tokens::close_matching(change_set, |token| matches!(token, AnyToken::Service(_)))?;
-    change_set.audit(Some(by.clone()), Event::Restored { made_at, from, to, tokens }, None);
+    change_set.audit_by(by, Event::Restored { made_at, from, to, tokens });
     Ok(Reply::Restored { epoch: to, tokens })
 }
 
@@ -189,7 +189,7 @@ pub(crate) fn revoke_unrecorded(
         return Err(Refusal::UnknownNode { node }.into());
     }
     put_revoked(change_set, unrecorded, reason);
-    change_set.audit(Some(by.clone()), Event::UnrecordedRevoked { cert, node: node.clone(), reason }, None);
+    change_set.audit_by(by, Event::UnrecordedRevoked { cert, node: node.clone(), reason });
     Ok(Reply::Revoked { node, certs: vec![cert], revision: change_set.next_revision() })
 }
 

@@ -2,9 +2,7 @@
 
 use certus_pki::defaults::BACKDATE;
 use certus_pki::renewal::overdue_at;
-use certus_pki::{
-    Change, Epoch, Feature, Grant, Reason, Revocation, Role, Sha256, SpiffeId, TokenId, UnixTime,
-};
+use certus_pki::{Change, Epoch, Feature, Grant, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
 use certus_subjects::apps::{self, REVOKED_SERVICE_KEYS, ServiceAccount};
 use certus_subjects::blocks::{self, BlockTarget};
 use certus_subjects::cluster::replay;
@@ -80,16 +78,9 @@ pub(crate) fn record_chain(
         }
     }
     let node = NodeRecord {
-        identity: identity.clone(),
-        grant,
-        state: NodeState::Active,
-        sans: leaf.sans.clone(),
-        newest: cert,
-        previous: None,
         admitted_at: admitted_at.unwrap_or(change_set.at),
         admitted_by,
-        window_from: change_set.at,
-        window_count: 1,
+        ..NodeRecord::new(identity.clone(), grant, leaf.sans.clone(), cert, change_set.at)
     };
     let record = CertRecord {
         cert,
@@ -182,7 +173,7 @@ pub(crate) fn record_witness(
             .or(withdrawn.get(&node).copied().flatten())
             .or(has_lost_right.then_some(Reason::PrivilegeWithdrawn))
         {
-            Some(reason) => change_set.put_revocation(Revocation { cert, at, reason, not_after }),
+            Some(reason) => change_set.revoke_now(cert, not_after, reason),
             None => change_set.put(RECEIPTS.at((Slash(&node), cert)), receipt),
         }
     }
@@ -268,7 +259,7 @@ pub(crate) fn revoke_chain(
     let not_after = leaf.not_after;
     match node {
         Some(node) => put_revoked(change_set, &UnrecordedCert { cert, node, key_hash, not_after }, reason),
-        None => change_set.put_revocation(Revocation { cert, at: change_set.at, reason, not_after }),
+        None => change_set.revoke_now(cert, not_after, reason),
     }
     if reason == Reason::KeyCompromise {
         change_set.put(REVOKED_SERVICE_KEYS.at(key_hash), &cert);

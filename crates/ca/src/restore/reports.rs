@@ -111,17 +111,12 @@ pub(super) fn revoke_kept(
         } else if let Some(record) = apps::service_cert(change_set.view, &cert)? {
             apps::revoke_cert(change_set, record, reason);
         } else if let Some(record) = roots::adopted_cert(change_set.view, &cert)? {
-            change_set.put_revocation(Revocation {
-                cert,
-                at: change_set.at,
-                reason,
-                not_after: record.not_after,
-            });
+            change_set.revoke_now(cert, record.not_after, reason);
             let record = AdoptedCert { revoked: Some((change_set.at, reason)), ..record };
             change_set.put(ADOPTED_CERTS.at(cert), &record);
         } else {
             // Nodes take the time of the newest revocation for the cluster's time, so a report must not choose it.
-            change_set.put_revocation(Revocation { at: change_set.at, ..revocation });
+            change_set.revoke_now(cert, revocation.not_after, reason);
         }
     }
     match journal::last_restore(change_set.view)? {

@@ -24,7 +24,7 @@ pub(crate) fn resume(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<Re
     let before = Counters { epoch: from, last_at: change_set.cluster.last_at };
     change_set.put(RESUMED.at(to.revision), &before);
     change_set.cluster.epoch = to;
-    change_set.audit(Some(by.clone()), Event::Resumed { from, to }, None);
+    change_set.audit_by(by, Event::Resumed { from, to });
     Ok(Reply::Resumed { epoch: to })
 }
 

@@ -28,7 +28,7 @@ pub struct Standing {
     pub notice: Notice,
     /// True if the owner's chain leads only to a root that no longer signs.
     pub needs_former_root: bool,
-    /// True if the manager that signed the owner's certificate was removed.
+    /// True if the issuer of the owner's certificate is retiring, as after the removal of its manager.
     pub issuer_retires: bool,
 }
 
@@ -54,7 +54,7 @@ pub enum RenewReason {
     Refused,
     /// The owner's chain does not end at the signing root.
     RootReplaced,
-    /// The manager that signed the certificate was removed, so its CRL can no longer be updated.
+    /// The certificate's issuer is retiring, as after the removal of its manager.
     IssuerRetires,
     /// An operator requested the renewal.
     Requested,

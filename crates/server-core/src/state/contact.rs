@@ -56,7 +56,7 @@ impl Contact {
     }
 
     /// Returns how long this manager has had no contact with a majority, if that is longer than
-    /// [`LOST_AFTER`]. It may be partitioned or removed, and must not send updates to nodes. A starting
+    /// `LOST_AFTER`. It may be partitioned or removed, and must not send updates to nodes. A starting
     /// manager counts as in contact.
     pub fn lost_since(&self) -> Option<Duration> {
         let since = self.last.lock().unwrap_or(self.started).elapsed();

@@ -51,7 +51,7 @@ pub(crate) fn revoke_by_operator(
     } else if journal::revoke_by_receipt(change_set, None, reason, is_meant)?.is_empty() {
         return Ok(None);
     }
-    change_set.audit(Some(by.clone()), Event::CertRevoked { cert: *cert, reason }, None);
+    change_set.audit_by(by, Event::CertRevoked { cert: *cert, reason });
     let revision = change_set.next_revision();
     Ok(Some(Reply::Service(ServiceReply::Revoked { cert: *cert, revision })))
 }

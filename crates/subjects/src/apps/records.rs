@@ -345,7 +345,7 @@ pub struct ServiceRequest {
     pub profile: ServiceProfile,
     /// The certificate's public key, with proof of possession.
     pub public_key: PublicKey,
-    /// The time at which the certificate is to expire; `None` for the longest lifetime.
+    /// The time at which the certificate is to expire; `None` for the usual lifetime.
     pub not_after: Option<UnixTime>,
     pub replaces: Option<CertId>,
 }

@@ -11,7 +11,7 @@ use crate::tables::{Cursor, Page, page_of};
 /// Calls `each` for every change in the audit log, oldest first. Each time is adjusted for later clock corrections.
 ///
 /// The cost grows with the age of the cluster. Only migrations and the response to a compromise may call this; other
-/// decisions read the [`History`](history::History).
+/// decisions read the [`History`](crate::history::History).
 pub fn each_change(view: &dyn View, mut each: impl FnMut(AuditRecord)) -> Result<(), StoreError> {
     let corrections = cluster::time_corrections(view)?;
     for record in AUDIT.span().values(view) {

@@ -51,7 +51,7 @@ pub fn set_block(
     let new = Block { required, ..new };
     // Logs a narrowed block as removed, so that reporting this admin as compromised restores the whole block.
     if let Some(block) = known.clone().filter(|known| !required.covers(known.required)) {
-        change_set.audit(Some(by.clone()), Event::LifeCycle(LifeCycleEvent::BlockEnded { block }), None);
+        change_set.audit_by(by, Event::LifeCycle(LifeCycleEvent::BlockEnded { block }));
     }
     // A repeated command without a message keeps the first command's message.
     let block = match known.filter(|_| message.is_empty()) {
@@ -151,7 +151,7 @@ pub fn end_block(change_set: &mut ChangeSet<'_>, block: Block, by: &SpiffeId) {
         change_set.delete(BLOCKED_SUBJECTS.at((Slash(subject), BLOCKS.at(&block.target))));
     }
     change_set.delete(BLOCKS.at(&block.target));
-    change_set.audit(Some(by.clone()), Event::LifeCycle(LifeCycleEvent::BlockEnded { block }), None);
+    change_set.audit_by(by, Event::LifeCycle(LifeCycleEvent::BlockEnded { block }));
 }
 
 /// Tracks a block's removal found in the audit log. `ended` collects the blocks of people whose last removal is suspect.

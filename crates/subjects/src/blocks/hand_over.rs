@@ -47,7 +47,7 @@ pub(crate) fn record_hand_over(
     if let Some(to) = to {
         change_set.delete(LOST_IDS.at((to, node)));
         let event = LifeCycleEvent::HandedOver { node: node.clone(), subject: to.clone() };
-        change_set.audit(Some(token.by.clone()), Event::LifeCycle(event), None);
+        change_set.audit_by(&token.by, Event::LifeCycle(event));
     }
     Ok(())
 }

@@ -149,7 +149,12 @@ impl<'a> ChangeSet<'a> {
         Epoch { revision: self.cluster.epoch.revision + moved, ..self.cluster.epoch }
     }
 
-    /// Adds an audit record. Each command has one record, and another for each block that a join removes.
+    /// Adds the audit record of a change that `by` has requested.
+    pub fn audit_by(&mut self, by: &SpiffeId, event: Event) {
+        self.audit(Some(by.clone()), event, None);
+    }
+
+    /// Adds an audit record. Most commands have one. The end of a block and the hand-over of an id have their own.
     pub fn audit(&mut self, by: Option<SpiffeId>, event: Event, refused: Option<ErrorCode>) {
         let number = self.audit.count + 1;
         let previous = self.audit.hash;
@@ -222,5 +227,5 @@ impl<'a> ChangeSet<'a> {
 }
 
 pub fn audit_service(change_set: &mut ChangeSet<'_>, by: &SpiffeId, event: ServiceEvent) {
-    change_set.audit(Some(by.clone()), Event::Service(event), None);
+    change_set.audit_by(by, Event::Service(event));
 }

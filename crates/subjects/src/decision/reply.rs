@@ -88,9 +88,9 @@ pub enum Reply {
         /// The epoch at which it continues.
         epoch: Epoch,
     } = 53,
-    /// The reply to a [`ServiceCommand`].
+    /// The reply to a `ServiceCommand`.
     Service(ServiceReply) = 80,
-    /// A [`LifeCycleCommand`] was carried out. `preview` returns its effects.
+    /// A `LifeCycleCommand` was carried out. `preview` returns its effects.
     Done {
         /// The revision after the command.
         revision: u64,
@@ -110,7 +110,7 @@ pub struct Issued {
     pub existing: bool,
 }
 
-/// The reply to a [`ServiceCommand`].
+/// The reply to a `ServiceCommand`.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[repr(u8)]
 pub enum ServiceReply {

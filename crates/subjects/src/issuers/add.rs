@@ -14,7 +14,6 @@ use crate::decision::{self, Abort, ChangeSet, Refusal, Reply, ServiceReply};
 use crate::limits::PLAN_TOLERANCE;
 use crate::managers::{self, MANAGERS};
 use crate::roots::{self, ChainRoot};
-use crate::store::{StoreError, Table};
 
 pub fn put_issuer(change_set: &mut ChangeSet<'_>, issuer: Certificate) -> IssuerRef {
     let key_hash = issuer.key_hash();
@@ -39,7 +38,7 @@ pub fn add_issuer(change_set: &mut ChangeSet<'_>, der: &[u8], by: &SpiffeId) -> 
     let issuer = put_issuer(change_set, issuer);
     record_issuer(change_set, by, key_hash)?;
     change_set.change(Change::IssuerAdded(issuer));
-    change_set.audit(Some(by.clone()), issuer_added(der), None);
+    change_set.audit_by(by, issuer_added(der));
     Ok(Reply::IssuerAdded { key_hash, revision: change_set.next_revision() })
 }
 
@@ -108,8 +107,7 @@ pub fn add_service_issuer(
 ) -> Result<ServiceReply, Abort> {
     change_set.require_manager(by)?;
     let issuer = parse_certificate("issuer", der)?;
-    let missing = || StoreError { table: Table::Roots, what: "no root signs".to_owned() };
-    let root = roots::signing_root(change_set.view)?.ok_or_else(missing)?;
+    let root = roots::required_signing_root(change_set.view)?;
     check_issuer(&issuer, &parse_certificate("root", &root.der)?)?;
     // Earlier versions accept only a critical constraint.
     let is_known = |issuer: &Issuer| {

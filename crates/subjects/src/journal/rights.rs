@@ -172,7 +172,7 @@ impl Rights {
                         .find(|known| known.key_hash == key_hash);
                     issuer = Some(IssuerRef {
                         key_hash,
-                        not_after: known.map(|known| known.not_after).unwrap_or_default(),
+                        not_after: own.map(|known| known.not_after).unwrap_or_default(),
                     });
                 }
                 let had_root_key = roots::signing_root(view)?.is_some_and(|root| !root.is_offline());

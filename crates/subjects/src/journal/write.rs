@@ -1,6 +1,6 @@
 //! Changes the state that a restore leaves: the receipts, and the hold on operators.
 
-use certus_pki::{CertId, Feature, Grant, NodeId, Reason, Revocation, SpiffeId};
+use certus_pki::{CertId, Feature, Grant, NodeId, Reason, SpiffeId};
 
 use super::{
     RECEIPTS, RESTORES, Receipt, Restore, is_unconfirmed, last_restore, receipts, unconfirmed_rules,
@@ -80,7 +80,7 @@ pub fn revoke_by_receipt(
     for receipt in receipts(change_set.view, worker, change_set.at)?.into_iter().filter(matches) {
         let Receipt { node, cert, not_after, .. } = receipt;
         if change_set.revoked_dependents.insert(cert) {
-            change_set.put_revocation(Revocation { cert, at: change_set.at, reason, not_after });
+            change_set.revoke_now(cert, not_after, reason);
             change_set.delete(RECEIPTS.at((Slash(&node), cert)));
             certs.push(cert);
         }

@@ -86,7 +86,7 @@ pub fn register(
         },
     );
     let event = Event::ManagerRegistered { node: registration.node.clone(), member };
-    change_set.audit(Some(registration.by.clone()), event, None);
+    change_set.audit_by(&registration.by, event);
     Ok(Reply::ManagerRegistered { member, revision: change_set.next_revision() })
 }
 
@@ -115,7 +115,7 @@ pub fn set_address(change_set: &mut ChangeSet<'_>, node: &SpiffeId, address: &st
         None => return Err(Refusal::NotAManager { node: node.clone() }.into()),
     };
     put(change_set, &record);
-    change_set.audit(Some(node.clone()), Event::ManagerAddressSet { node: node.clone() }, None);
+    change_set.audit_by(node, Event::ManagerAddressSet { node: node.clone() });
     Ok(Reply::ManagerAddressSet { member: record.member })
 }
 
@@ -125,7 +125,7 @@ pub fn promote(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -
     let record = record.ok_or_else(|| Refusal::NotAManager { node: node.clone() })?;
     let member = record.member;
     put(change_set, &ManagerRecord { voter: true, ..record });
-    change_set.audit(Some(by.clone()), Event::ManagerPromoted { node: node.clone() }, None);
+    change_set.audit_by(by, Event::ManagerPromoted { node: node.clone() });
     Ok(Reply::Promoted { member })
 }
 
@@ -164,7 +164,7 @@ pub fn end_membership(
         put(change_set, &ManagerRecord { removed_at: Some(change_set.at), ..manager.clone() });
     }
     forget_manager(change_set, node)?;
-    change_set.audit(Some(by.clone()), Event::ManagerRemoved { node: node.clone(), compromised }, None);
+    change_set.audit_by(by, Event::ManagerRemoved { node: node.clone(), compromised });
     let member = manager.map(|manager| manager.member);
     Ok(Reply::ManagerRemoved { member, certs, revision: change_set.next_revision() })
 }
@@ -198,7 +198,7 @@ pub fn distrust_issuers(change_set: &mut ChangeSet<'_>, member: u64, by: &Spiffe
         distrust(change_set, &mine)?
     };
     if !issuers.is_empty() {
-        change_set.audit(Some(by.clone()), Event::IssuersDistrusted { member }, None);
+        change_set.audit_by(by, Event::IssuersDistrusted { member });
     }
     let revision =
         if issuers.is_empty() { change_set.cluster.epoch.revision } else { change_set.next_revision() };

@@ -70,7 +70,7 @@ fn revoke_node(
     {
         change_set.mark(FORGOTTEN.at(node));
     }
-    change_set.audit(Some(by.clone()), Event::NodeRevoked { node: node.clone(), reason }, None);
+    change_set.audit_by(by, Event::NodeRevoked { node: node.clone(), reason });
     Ok(Reply::Revoked { node: node.clone(), certs, revision: change_set.next_revision() })
 }
 
@@ -102,7 +102,7 @@ fn block_inactive(
         return Err(why.into());
     }
     let certs = blocks::set_block(change_set, &BlockTarget::Id(node.clone()), None, reason, "", by)?;
-    change_set.audit(Some(by.clone()), Event::NodeRevoked { node: node.clone(), reason }, None);
+    change_set.audit_by(by, Event::NodeRevoked { node: node.clone(), reason });
     Ok(Reply::Revoked { node: node.clone(), certs, revision: change_set.next_epoch().revision })
 }
 
@@ -137,7 +137,7 @@ fn revoke_cert(
     }
     let certs = vec![change_set.revoke(&record, reason)];
     apps::revoke_stolen_keys(change_set, &[record.key_hash], reason, &[])?;
-    change_set.audit(Some(by.clone()), Event::CertRevoked { cert: *cert, reason }, None);
+    change_set.audit_by(by, Event::CertRevoked { cert: *cert, reason });
     Ok(Reply::Revoked { node: record.node, certs, revision: change_set.next_revision() })
 }
 
@@ -154,7 +154,7 @@ pub fn direct(
         return Err(Refusal::out_of_bounds("directive", "renew now", "removed").into());
     }
     change_set.change(Change::Direct { node: node.clone(), directive });
-    change_set.audit(Some(by.clone()), Event::Directed { node: node.clone(), directive }, None);
+    change_set.audit_by(by, Event::Directed { node: node.clone(), directive });
     Ok(Reply::Directed { revision: change_set.next_revision() })
 }
 
@@ -222,11 +222,7 @@ pub fn set_grant(
     }
     let is_confirmed = confirm_admin(change_set, &NodeRecord { grant, ..record.clone() })?;
     if is_confirmed && record.grant == grant {
-        change_set.audit(
-            Some(by.clone()),
-            Event::LifeCycle(LifeCycleEvent::AdminConfirmed { node: node.clone() }),
-            None,
-        );
+        change_set.audit_by(by, Event::LifeCycle(LifeCycleEvent::AdminConfirmed { node: node.clone() }));
         return Ok(Reply::PolicyChanged);
     }
     if rules::admission(change_set.view, node)?.is_some() {
@@ -244,6 +240,6 @@ pub fn set_grant(
             |token: &_| matches!(token, AnyToken::Node(own) if own.names(node) && own.grant > grant);
         tokens::close_matching(change_set, gives_more)?;
     }
-    change_set.audit(Some(by.clone()), Event::GrantChanged { node: node.clone(), grant }, None);
+    change_set.audit_by(by, Event::GrantChanged { node: node.clone(), grant });
     Ok(Reply::PolicyChanged)
 }

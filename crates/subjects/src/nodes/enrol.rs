@@ -5,8 +5,8 @@ use certus_pki::{CertId, Grant, LeafPlan, Reason, Role, UnixTime};
 
 use super::{
     CERTS, CERTS_BY_EXPIRY, CERTS_BY_KEY, CERTS_BY_NODE, CertRecord, DUE, FORGOTTEN, IssueReason, Join,
-    JoinRequest, NODES, NewJoin, NewRenewal, NodeRecord, NodeState, REVOKED_PODS, RenewRequest, Renewal,
-    cert, certs_by_serial, is_forgotten, live_certs, planned_join, planned_renewal, window_is_over,
+    JoinRequest, NODES, NewJoin, NewRenewal, NodeRecord, REVOKED_PODS, RenewRequest, Renewal, cert,
+    certs_by_serial, is_forgotten, live_certs, planned_join, planned_renewal, window_is_over,
 };
 use crate::audit::Event;
 use crate::cluster::replay;
@@ -40,18 +40,8 @@ pub fn admit(
         journal::revoke_by_receipt(change_set, Some(&plan.identity), Reason::Superseded, |_| true)?;
     }
     ends.into_iter().for_each(|ended| blocks::end_block(change_set, ended, &token.by));
-    let node = NodeRecord {
-        identity: plan.identity,
-        grant,
-        state: NodeState::Active,
-        sans: plan.sans,
-        newest: record.cert,
-        previous: None,
-        admitted_at: change_set.at,
-        admitted_by: Some(origin),
-        window_from: change_set.at,
-        window_count: 1,
-    };
+    let node = NodeRecord::new(plan.identity, grant, plan.sans, record.cert, change_set.at);
+    let node = NodeRecord { admitted_by: Some(origin), ..node };
     let token = TokenRecord { used: token.used + 1, ..token };
     change_set.put_token(&token);
     change_set.put(CERTS_BY_KEY.at((token.secret_hash, record.key_hash)), &record.cert);
@@ -96,7 +86,7 @@ pub fn renew(
         }
         None => Event::Renewed { from: request.from, cert: Some(record.cert) },
     };
-    change_set.audit(Some(request.node.clone()), event, None);
+    change_set.audit_by(&request.node, event);
     Ok(Reply::Renewed(issued(record)))
 }
 

@@ -121,8 +121,8 @@ pub fn plan_join(
 /// have been copied. The certificate used becomes the node's previous certificate. So if both owners of a copied
 /// key renew, one of them is refused at its next renewal, which reveals the copy.
 ///
-/// The certificate may have expired within [`read::recovery_window`]: a node that was off for long must be
-/// able to return. Managers authenticate it by its recorded key ([`crate::last_certs`]). The previous
+/// The certificate may have expired within `settings::recovery_window`: a node that was off for long must be
+/// able to return. Managers authenticate it by its recorded key ([`super::last_certs`]). The previous
 /// certificate cannot renew once it has expired, so that an old copy cannot lock the real node out.
 ///
 /// The key must be new. With the key of the newest certificate, the reply is that certificate.

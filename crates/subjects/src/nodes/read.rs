@@ -40,7 +40,7 @@ pub fn revocation(view: &dyn View, cert: &CertId) -> Result<Option<Revocation>, 
     REVOKED.at(cert).get(view)
 }
 
-/// Returns true if the managers deleted the node automatically: [`Policy::forget_after`].
+/// Returns true if the managers deleted the node automatically: `Policy::forget_after`.
 pub fn is_forgotten(view: &dyn View, identity: &SpiffeId) -> Result<bool, StoreError> {
     FORGOTTEN.at(identity).exists(view)
 }

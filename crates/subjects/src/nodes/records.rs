@@ -30,6 +30,24 @@ pub struct NodeRecord {
     pub window_count: u32,
 }
 
+impl NodeRecord {
+    /// Returns the record of an active node that has got its first certificate at `at`, by no join token.
+    pub fn new(identity: SpiffeId, grant: Grant, sans: Vec<San>, cert: CertId, at: UnixTime) -> NodeRecord {
+        NodeRecord {
+            identity,
+            grant,
+            state: NodeState::Active,
+            sans,
+            newest: cert,
+            previous: None,
+            admitted_at: at,
+            admitted_by: None,
+            window_from: at,
+            window_count: 1,
+        }
+    }
+}
+
 /// The state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
 #[repr(u8)]

@@ -17,7 +17,7 @@ rows! {
     CERTS_BY_EXPIRY[UnixTime, CertId]: () = Table::ByExpiry;
     /// By the time of issuance.
     CERTS_BY_NODE[Nul<SpiffeId>, UnixTime, CertId]: () = Table::ByNode;
-    /// By the hashes of a join token's secret and of a public key. [`REVOKED_KEY`] in place of the first marks a revoked key.
+    /// By the hashes of a join token's secret and of a public key. `REVOKED_KEY` in place of the first marks a revoked key.
     CERTS_BY_KEY[Sha256, Sha256]: CertId = Table::ByKey;
     /// The revocations of all kinds of certificates.
     REVOKED[CertId]: Revocation = Table::Revoked;

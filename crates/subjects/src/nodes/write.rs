@@ -1,6 +1,6 @@
 //! Writes the rows of nodes and of their certificates.
 
-use certus_pki::{CertId, Change, Reason, Revocation};
+use certus_pki::{CertId, Change, Reason, Revocation, UnixTime};
 
 use super::{CERTS, CERTS_BY_KEY, CertRecord, REVOKED, REVOKED_BY_EXPIRY, REVOKED_KEY};
 use crate::cluster::replay;
@@ -9,15 +9,16 @@ use crate::decision::ChangeSet;
 impl ChangeSet<'_> {
     /// Revokes one certificate, and notifies watchers.
     pub fn revoke(&mut self, record: &CertRecord, reason: Reason) -> CertId {
-        let cert = record.cert;
-        let at = self.at;
-        let not_after = record.not_after;
-        let revocation = Revocation { cert, at, reason, not_after };
-        let record = CertRecord { revoked: Some((at, reason)), ..record.clone() };
-        self.put(CERTS.at(cert), &record);
-        self.put(CERTS_BY_KEY.at((REVOKED_KEY, record.key_hash)), &cert);
-        self.put_revocation(revocation);
+        let CertRecord { cert, key_hash, not_after, .. } = *record;
+        self.put(CERTS.at(cert), &CertRecord { revoked: Some((self.at, reason)), ..record.clone() });
+        self.put(CERTS_BY_KEY.at((REVOKED_KEY, key_hash)), &cert);
+        self.revoke_now(cert, not_after, reason);
         cert
+    }
+
+    /// Revokes a certificate of any kind now. The caller changes its record, if it has one.
+    pub fn revoke_now(&mut self, cert: CertId, not_after: UnixTime, reason: Reason) {
+        self.put_revocation(Revocation { cert, at: self.at, reason, not_after });
     }
 
     /// Records the revocation of a certificate of any kind, and notifies watchers.

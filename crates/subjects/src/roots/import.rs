@@ -7,7 +7,8 @@ use certus_pki::{CertId, Certificate, Change, Reason, Revocation, Root, Sha256, 
 
 use super::{
     ADOPTED_CA, ADOPTED_CERTS, ADOPTED_ISSUERS, AdoptedCa, AdoptedCert, AdoptedIssuer, RootRecord,
-    RootRotation, adopted_ca, adopted_cert, adopted_issuers, put_rotation, root_rotation,
+    RootRotation, adopted_ca, adopted_cert, adopted_issuers, put_rotation, required_signing_root,
+    root_rotation,
 };
 use crate::audit::Event;
 use crate::decision::{Abort, ChangeSet, Refusal, Reply};
@@ -35,7 +36,7 @@ pub fn adopt(change_set: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<Reply, A
         let allowed = format!("at most {ADOPTED_CERTS_AT_ONCE}");
         return Err(Refusal::out_of_bounds("certificates at once", allowed, adopt.certs.len()).into());
     }
-    let signing = signing_root(change_set)?;
+    let signing = required_signing_root(change_set.view)?;
     let root = check_adoptable(change_set, adopt)?;
     let adopted_key = root.key_hash();
     match adopted_ca(change_set.view)? {
@@ -52,21 +53,16 @@ pub fn adopt(change_set: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<Reply, A
         // The cross-certificate is for external clients, so revoke it for nodes. Otherwise they would accept every name
         // below it, including what an attacker with the cluster's root key signs after that root was replaced.
         let cert = CertId { issuer: adopted_key, serial: cross.serial };
-        let at = change_set.at;
-        let reason = Reason::Unspecified;
-        let not_after = cross.not_after;
-        change_set.put_revocation(Revocation { cert, at, reason, not_after });
+        change_set.revoke_now(cert, cross.not_after, Reason::Unspecified);
         add_cross_certificate(change_set, &signing, cross)?;
     }
     for cert in &adopt.certs {
         change_set.put(ADOPTED_CERTS.at(cert.cert), cert);
         if let Some((at, reason)) = cert.revoked {
-            let not_after = cert.not_after;
-            let cert = cert.cert;
-            change_set.put_revocation(Revocation { cert, at, reason, not_after });
+            change_set.put_revocation(Revocation { cert: cert.cert, at, reason, not_after: cert.not_after });
         }
     }
-    change_set.audit(Some(adopt.by.clone()), adoption_event(adopt), None);
+    change_set.audit_by(&adopt.by, adoption_event(adopt));
     Ok(Reply::RootsReplaced { signing: signing.key_hash, revision: change_set.next_revision(), tokens: 0 })
 }
 
@@ -80,7 +76,7 @@ pub fn adopt_issuer(
     adopted_ca(change_set.view)?.ok_or_else(none_adopted)?;
     let key_hash = parse_certificate("CA", &issuer.der)?.key_hash();
     change_set.put(ADOPTED_ISSUERS.at(key_hash), issuer);
-    change_set.audit(Some(by.clone()), adopted_issuer_event(issuer), None);
+    change_set.audit_by(by, adopted_issuer_event(issuer));
     Ok(Reply::Done { revision: change_set.next_revision() })
 }
 
@@ -97,9 +93,9 @@ fn none_adopted() -> Refusal {
 /// cross-certificate that it signed.
 pub fn distrust_adopted(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<Reply, Abort> {
     change_set.require_active(by)?;
-    let signing = signing_root(change_set)?;
+    let signing = required_signing_root(change_set.view)?;
     let root = end_adopted_trust(change_set)?;
-    change_set.audit(Some(by.clone()), Event::AdoptedCaDistrusted { root: Some(root) }, None);
+    change_set.audit_by(by, Event::AdoptedCaDistrusted { root: Some(root) });
     Ok(Reply::RootsReplaced { signing: signing.key_hash, revision: change_set.next_revision(), tokens: 0 })
 }
 
@@ -144,11 +140,9 @@ pub(crate) fn revoke_adopted_cert(
         let what = format!("certificate {} of {}", cert.serial, record.name);
         return Err(Refusal::AlreadyRevoked { what, since, reason }.into());
     }
-    let at = change_set.at;
-    let not_after = record.not_after;
-    change_set.put(ADOPTED_CERTS.at(cert), &AdoptedCert { revoked: Some((at, reason)), ..record });
-    change_set.put_revocation(Revocation { cert: *cert, at, reason, not_after });
-    change_set.audit(Some(by.clone()), Event::CertRevoked { cert: *cert, reason }, None);
+    change_set.revoke_now(*cert, record.not_after, reason);
+    change_set.put(ADOPTED_CERTS.at(cert), &AdoptedCert { revoked: Some((change_set.at, reason)), ..record });
+    change_set.audit_by(by, Event::CertRevoked { cert: *cert, reason });
     Ok(Some(Reply::AdoptedCertRevoked { cert: *cert, revision: change_set.next_revision() }))
 }
 
@@ -156,11 +150,6 @@ pub fn adoption_event(adopt: &AdoptCa) -> Event {
     let root = Certificate::from_der(&adopt.root_der).map(|root| root.key_hash());
     let root = root.unwrap_or_else(|_| Sha256::of(&adopt.root_der));
     Event::CaAdopted { root, certs: adopt.certs.len() as u64 }
-}
-
-fn signing_root(change_set: &ChangeSet<'_>) -> Result<RootRecord, Abort> {
-    let missing = || StoreError { table: Table::Roots, what: "no root signs".to_owned() };
-    Ok(super::signing_root(change_set.view)?.ok_or_else(missing)?)
 }
 
 /// Checks that the root is valid, and is not one of the cluster's roots.

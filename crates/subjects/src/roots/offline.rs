@@ -30,7 +30,7 @@ pub fn take_offline(change_set: &mut ChangeSet<'_>, root: &Sha256, by: &SpiffeId
     }
     put(change_set, RootRecord { key_sealed: Vec::new(), ..record });
     issuers::unshare_keys_for_nodes(change_set)?;
-    change_set.audit(Some(by.clone()), Event::RootTakenOffline { root: *root }, None);
+    change_set.audit_by(by, Event::RootTakenOffline { root: *root });
     Ok(Reply::RootTakenOffline { root: *root })
 }
 
@@ -82,7 +82,7 @@ pub fn bring_online(
     }
     put(change_set, RootRecord { key_sealed: key_sealed.to_vec(), ..record });
     set_data_key(change_set, root)?;
-    change_set.audit(Some(by.clone()), Event::RootBroughtOnline { root: *root }, None);
+    change_set.audit_by(by, Event::RootBroughtOnline { root: *root });
     Ok(Reply::RootBroughtOnline { root: *root })
 }
 

@@ -47,3 +47,8 @@ pub fn root_rotation(view: &dyn View) -> Result<Option<RootRotation>, StoreError
 pub fn root(view: &dyn View, key_hash: &Sha256) -> Result<Option<RootRecord>, StoreError> {
     ROOTS.at(key_hash).get(view)
 }
+
+/// Returns the root that signs, in a cluster that is initialised.
+pub(crate) fn required_signing_root(view: &dyn View) -> Result<RootRecord, StoreError> {
+    signing_root(view)?.ok_or_else(|| StoreError { table: Table::Roots, what: "no root signs".to_owned() })
+}

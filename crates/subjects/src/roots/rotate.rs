@@ -7,8 +7,8 @@ use certus_pki::{Certificate, Change, Feature, Root, Sha256, SpiffeId, TrustedRo
 
 use super::{
     ChainRoot, FOLLOWED_ROOTS, FORMER_ROOTS, HELD_ROOTS, ROOT_ROTATION, ROOTS, RootRecord, RootRotation,
-    UNDONE_ROOTS, all_roots, distributed_roots, root, root_rotation, root_signatures, roots_for_chains,
-    signing_root,
+    UNDONE_ROOTS, all_roots, distributed_roots, required_signing_root, root, root_rotation, root_signatures,
+    roots_for_chains,
 };
 use crate::audit::Event;
 use crate::cluster::replay;
@@ -45,7 +45,7 @@ pub struct RotateRoot {
 /// trusted until the rotation is finished.
 pub fn begin_rotation(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot) -> Result<Reply, Abort> {
     change_set.require_active(&rotate.by)?;
-    let former = required_signing_root(change_set)?;
+    let former = required_signing_root(change_set.view)?;
     if former.key_hash != rotate.replaces {
         let expected = former.key_hash.short();
         let actual = rotate.replaces.short();
@@ -135,7 +135,7 @@ pub fn begin_rotation(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot) -> Re
     };
     put_rotation(change_set, &rotation)?;
     let event = Event::RootReplaced { from: former.key_hash, to: signing, compromised };
-    change_set.audit(Some(rotate.by.clone()), event, None);
+    change_set.audit_by(&rotate.by, event);
     Ok(Reply::RootsReplaced { signing, revision: change_set.next_revision(), tokens })
 }
 
@@ -148,7 +148,7 @@ pub fn finish_rotation(
 ) -> Result<Reply, Abort> {
     change_set.require_active(by)?;
     end_former_root(change_set, signing)?;
-    change_set.audit(Some(by.clone()), Event::RootRotationFinished { root: *signing }, None);
+    change_set.audit_by(by, Event::RootRotationFinished { root: *signing });
     Ok(Reply::RootsReplaced { signing: *signing, revision: change_set.next_revision(), tokens: 0 })
 }
 
@@ -208,7 +208,7 @@ pub fn record_followers(
 ) -> Result<(), Abort> {
     change_set.require_manager(by)?;
     unfinished_rotation(change_set, root)?;
-    let followed = ChainRoot { root_id: required_signing_root(change_set)?.key_id() };
+    let followed = ChainRoot { root_id: required_signing_root(change_set.view)?.key_id() };
     for worker in workers {
         change_set.put(FOLLOWED_ROOTS.at(worker), &followed);
     }
@@ -255,14 +255,8 @@ pub fn undo_rotation(
         }
     }
     put_rotation(change_set, &rotation)?;
-    change_set.audit(Some(by.clone()), Event::RootRotationUndone { root: from }, None);
+    change_set.audit_by(by, Event::RootRotationUndone { root: from });
     Ok(Reply::RootsReplaced { signing: former.key_hash, revision: change_set.next_revision(), tokens })
-}
-
-/// Returns the root that signs now.
-fn required_signing_root(change_set: &ChangeSet<'_>) -> Result<RootRecord, Abort> {
-    let missing = || StoreError { table: Table::Roots, what: "no root signs".to_owned() };
-    Ok(signing_root(change_set.view)?.ok_or_else(missing)?)
 }
 
 /// Returns the rotation to `signing`, which can be finished or undone, and the previous root.

@@ -1,7 +1,7 @@
 //! Records or removes an external root CA's signature of the root. The signature adds no trust anchor for nodes.
 
 use certus_pki::chain::CHAIN_MAX;
-use certus_pki::{Certificate, Change, Epoch, Reason, Revocation, SpiffeId};
+use certus_pki::{Certificate, Change, Epoch, Reason, SpiffeId};
 
 use super::{
     CompanyState, EXPIRED_SIGNATURES, ROOT_SIGNATURES, RootSignature, SIGNATURES_REMOVED, adopted_ca,
@@ -153,12 +153,7 @@ fn accept(change_set: &ChangeSet<'_>, signature: &RootSignature) -> Result<(), A
 pub fn revoke_for_nodes(change_set: &mut ChangeSet<'_>, signature: &RootSignature) -> Result<(), Abort> {
     let Some((cert, signed)) = signature.cert_id().zip(signature.certificate()) else { return Ok(()) };
     if adopted_ca(change_set.view)?.is_some() && nodes::revocation(change_set.view, &cert)?.is_none() {
-        change_set.put_revocation(Revocation {
-            cert,
-            at: change_set.at,
-            reason: Reason::Unspecified,
-            not_after: signed.not_after,
-        });
+        change_set.revoke_now(cert, signed.not_after, Reason::Unspecified);
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use crate::apps;
 use crate::audit::{Event, LifeCycleEvent};
 use crate::blocks::{self, BlockTarget, TokenUsers};
 use crate::decision::{Abort, ChangeSet, Reply};
-use crate::nodes::{self, IssueReason, NodeRecord, NodeState, window_is_over};
+use crate::nodes::{self, IssueReason, NodeRecord, window_is_over};
 use crate::tokens::{self, TokenRecord};
 
 pub fn admit(
@@ -31,18 +31,7 @@ pub fn admit(
     blocks::check_login(change_set, request)?;
     let how = if request.from.is_some() { IssueReason::Renewed } else { IssueReason::Joined };
     let record = nodes::check_against_plan(change_set, &plan, planned_at, der, how)?;
-    let mut node = NodeRecord {
-        identity: plan.identity,
-        grant,
-        state: NodeState::Active,
-        sans: plan.sans,
-        newest: record.cert,
-        previous: None,
-        admitted_at: at,
-        admitted_by: None,
-        window_from: at,
-        window_count: 1,
-    };
+    let mut node = NodeRecord::new(plan.identity, grant, plan.sans, record.cert, at);
     match former {
         Former::None => {}
         Former::Continues(former) => {

@@ -41,18 +41,8 @@ pub fn block_deleted(
     let (Some(newest), Some((admitted_at, admission))) = (newest, admitted) else {
         return Err(Refusal::UnknownNode { node: identity.clone() }.into());
     };
-    let record = NodeRecord {
-        identity: identity.clone(),
-        grant: Grant::None,
-        state: NodeState::Revoked { at: change_set.at, reason },
-        sans: Vec::new(),
-        newest,
-        previous: None,
-        admitted_at,
-        admitted_by: None,
-        window_from: admitted_at,
-        window_count: 1,
-    };
+    let record = NodeRecord::new(identity.clone(), Grant::None, Vec::new(), newest, admitted_at);
+    let record = NodeRecord { state: NodeState::Revoked { at: change_set.at, reason }, ..record };
     change_set.put(NODES.at(identity), &record);
     change_set.put(ADMISSIONS.at(identity), &admission);
     Ok(record)

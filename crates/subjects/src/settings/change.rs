@@ -148,7 +148,7 @@ pub fn set_policy(change_set: &mut ChangeSet<'_>, policy: Policy, by: &SpiffeId)
         return Err(Refusal::out_of_bounds(what, allowed, actual).into());
     }
     change_set.put(POLICY, &policy);
-    change_set.audit(Some(by.clone()), policy_event(change_set.view, policy)?, None);
+    change_set.audit_by(by, policy_event(change_set.view, policy)?);
     Ok(Reply::PolicyChanged)
 }
 
@@ -172,7 +172,7 @@ pub fn set_public_url(
     if former.as_ref() != url {
         let urls = PublicUrls { current: url.cloned(), former };
         change_set.put(PUBLIC_URLS, &urls);
-        change_set.audit(Some(by.clone()), Event::PublicUrlChanged { url: url.cloned() }, None);
+        change_set.audit_by(by, Event::PublicUrlChanged { url: url.cloned() });
     }
     Ok(Reply::PolicyChanged)
 }

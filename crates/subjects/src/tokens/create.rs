@@ -92,7 +92,7 @@ pub fn create(change_set: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Re
         grant: create.grant,
     };
     change_set.put_token(&record);
-    change_set.audit(Some(create.by.clone()), creation_event(change_set.view, create)?, None);
+    change_set.audit_by(&create.by, creation_event(change_set.view, create)?);
     Ok(Reply::TokenCreated { token, expires_at })
 }
 
@@ -115,7 +115,7 @@ pub fn hand_over(
     let token = TokenId::from(new.secret_hash);
     change_set.put(HAND_OVERS.at(&token), subject);
     let event = LifeCycleEvent::HandOverAllowed { token, subject: subject.clone() };
-    change_set.audit(Some(new.by.clone()), Event::LifeCycle(event), None);
+    change_set.audit_by(&new.by, Event::LifeCycle(event));
     Ok(reply)
 }
 
@@ -176,7 +176,7 @@ pub fn revoke_token(change_set: &mut ChangeSet<'_>, token: &TokenId, by: &Spiffe
     }
     let record = TokenRecord { revoked_at: Some(change_set.at), ..record };
     change_set.put_token(&record);
-    change_set.audit(Some(by.clone()), Event::TokenRevoked { token: *token }, None);
+    change_set.audit_by(by, Event::TokenRevoked { token: *token });
     Ok(Reply::TokenRevoked { token: *token })
 }
 
@@ -273,7 +273,7 @@ fn revoke_service_token(
     }
     let record = ServiceToken { revoked_at: Some(change_set.at), ..record };
     change_set.put_service_token(&record);
-    change_set.audit(Some(by.clone()), Event::TokenRevoked { token: *token }, None);
+    change_set.audit_by(by, Event::TokenRevoked { token: *token });
     Ok(Some(Reply::TokenRevoked { token: *token }))
 }
 
