@@ -7,7 +7,6 @@ pub(crate) mod amendment;
 pub(crate) mod life_cycle;
 mod requester;
 pub(crate) mod service;
-pub(crate) mod withdrawal;
 
 use certus_pki::{
     CertId, ClusterName, Directive, Feature, Grant, PublicUrl, Reason, Sha256, SpiffeId, TokenId, UnixTime,

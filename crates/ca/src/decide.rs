@@ -3,11 +3,12 @@
 //! A decision is a value: the reply and the rows to write. A refusal writes only the audit record of an
 //! authenticated client's attempt (I8), and nothing for an unauthenticated one (I6).
 
-pub(crate) mod feature;
+mod feature;
 mod genesis;
 mod life_cycle;
 mod migration;
 mod service;
+pub(crate) mod withdrawal;
 
 use std::net::IpAddr;
 

@@ -4,6 +4,7 @@
     reason = "a public item is one that another crate of Certus uses; many names need no comment"
 )]
 
+#[allow(rustdoc::all, reason = "these comments are the text of `--help`")]
 pub mod args;
 pub mod context;
 pub mod daemon;

@@ -33,7 +33,7 @@ pub(super) fn use_feature(
 }
 
 /// Records that a feature is in use, unless it is already.
-pub(crate) fn enable(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<(), Abort> {
+pub(super) fn enable(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<(), Abort> {
     let mut names = cluster::features(change_set.view)?;
     if names.iter().any(|known| known == feature) {
         return Ok(());

@@ -12,6 +12,7 @@ use certus_subjects::suspensions::Suspendable;
 use certus_subjects::tokens::{self, readmit};
 use certus_subjects::{checklist, issuers, rules, settings};
 
+use super::feature;
 use crate::command::life_cycle::LifeCycleCommand;
 use crate::incidents::{self, Reported};
 use crate::restore;
@@ -26,7 +27,11 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
     let mut event = event(change_set.view, command)?;
     let mut refused = None;
     match command {
-        LifeCycleCommand::BeginGeneration(begin) => return restore::begin_generation(change_set, begin),
+        LifeCycleCommand::BeginGeneration(begin) => {
+            let generation = restore::next_generation(change_set, begin)?;
+            feature::enable(change_set, Feature::LifeCycle.name())?;
+            return restore::enter_generation(change_set, generation, begin.backup_made_at, &begin.by);
+        }
         LifeCycleCommand::Readmit(create) => return readmit(change_set, create),
         LifeCycleCommand::HandOver { create, subject } => {
             return tokens::hand_over(change_set, create, subject);

@@ -8,14 +8,11 @@ use certus_subjects::blocks::BlockTarget;
 use certus_subjects::checklist::{self, Cause, Task, ends_urls, open_tasks};
 use certus_subjects::cluster::{self, replay};
 use certus_subjects::decision::{Abort, ChangeSet, Reply};
-use certus_subjects::issuers::{self, all_issuers, has_unlisted_chain};
+use certus_subjects::issuers::{self};
 use certus_subjects::journal::{self, Withdrawal};
 use certus_subjects::managers::{self, Compromise};
 use certus_subjects::nodes::{Holder, HolderKind};
-use certus_subjects::roots::{
-    self, REVOKED_SIGNATURES, RootRotation, RotateRoot, root_rotation, unneeded_signatures,
-};
-use certus_subjects::store::{StoreError, View};
+use certus_subjects::roots::{self, REVOKED_SIGNATURES, RootRotation, RotateRoot, unneeded_signatures};
 use certus_subjects::{apps, settings, suspensions};
 
 use crate::command::Command;
@@ -339,7 +336,7 @@ fn root_replaced(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot, reply: &Re
 
 /// Applications that trust both roots must drop the previous root if it signed a compromised manager's issuers.
 fn former_root_ended(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    let theft = theft_below_former_root(change_set.view, change_set.at)?;
+    let theft = checklist::theft_below_former_root(change_set.view, change_set.at)?;
     theft.map_or(Ok(()), |theft| checklist::add_tasks(change_set, &theft, [Task::RootFiles]))
 }
 
@@ -405,22 +402,3 @@ const AFTER_STRAY_ROOT: [Task; 3] = [Task::RootFiles, Task::Urls, Task::OldBacku
 
 /// The maximum number of operators that a task names.
 const NAMED_MAX: usize = 20;
-
-/// Returns the compromise whose issuers applications accept until the rotation finishes, because no CRL can list them.
-pub(crate) fn theft_below_former_root(view: &dyn View, now: UnixTime) -> Result<Option<Cause>, StoreError> {
-    let Some(rotation) = root_rotation(view)?.filter(|rotation| rotation.replaced.is_some()) else {
-        return Ok(None);
-    };
-    // The previous root's CRL covers a compromise from before the rotation, unless that CRL is still unsigned.
-    let is_unsigned = open_tasks(view)?.iter().any(|open| open.task == Task::SignList);
-    for issuer in all_issuers(view, now)? {
-        if issuer.implicates_its_manager()
-            && issuer.not_after >= now
-            && (is_unsigned || issuer.ended_at >= Some(rotation.began_at))
-            && has_unlisted_chain(view, &issuer)?
-        {
-            return Ok(Some(issuer.manager.map_or(Cause::Restore, |manager| Cause::Manager(manager.id))));
-        }
-    }
-    Ok(None)
-}

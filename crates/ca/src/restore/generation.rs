@@ -17,12 +17,9 @@ use certus_subjects::tokens::{self, AnyToken, TOKENS, TokenRecord};
 
 use crate::command::UnrecordedCert;
 use crate::command::life_cycle::BeginGeneration;
-use crate::decide::feature;
 
-pub(crate) fn begin_generation(
-    change_set: &mut ChangeSet<'_>,
-    begin: &BeginGeneration,
-) -> Result<Reply, Abort> {
+/// Returns the generation that `begin` asks for, or one from the time of the command.
+pub(crate) fn next_generation(change_set: &ChangeSet<'_>, begin: &BeginGeneration) -> Result<u64, Abort> {
     let current = change_set.cluster.epoch.generation;
     let by_time = u64::try_from(change_set.at.secs()).unwrap_or(0).max(current.saturating_add(1));
     let generation = begin.generation.unwrap_or(by_time);
@@ -30,8 +27,7 @@ pub(crate) fn begin_generation(
         let allowed = format!("more than {current}, and at most {GENERATION_MAX}");
         return Err(Refusal::out_of_bounds("generation", allowed, generation).into());
     }
-    feature::enable(change_set, Feature::LifeCycle.name())?;
-    enter_generation(change_set, generation, begin.backup_made_at, &begin.by)
+    Ok(generation)
 }
 
 /// Begins the next generation as earlier versions did, to replay their logs. Their generation repeats if an
@@ -44,7 +40,7 @@ pub(crate) fn begin_next(
     enter_generation(change_set, change_set.cluster.epoch.generation + 1, backup_made_at, by)
 }
 
-fn enter_generation(
+pub(crate) fn enter_generation(
     change_set: &mut ChangeSet<'_>,
     generation: u64,
     backup_made_at: Option<UnixTime>,

@@ -6,14 +6,13 @@ mod company;
 mod tasks;
 
 use certus_pki::{Sha256, UnixTime};
-use certus_subjects::checklist::{self, Cause, OpenTask, Task};
+use certus_subjects::checklist::{self, Cause, OpenTask, Task, theft_below_former_root};
 use certus_subjects::nodes::Holder;
 use certus_subjects::roots::{self, CompanyState, RootSignature};
 use certus_subjects::store::{StoreError, View};
 use certus_subjects::{issuers, journal, managers, suspensions};
 
 use super::outstanding::Outstanding;
-use crate::incidents;
 
 /// One step of the checklist.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -314,7 +313,7 @@ pub fn checklist(
     list.add_confirmations(outstanding)?;
     // An urgent rotation finishes before applications get their roots.
     let is_undone = list.add_returned_root()?;
-    if let Some(theft) = incidents::theft_below_former_root(view, now)?.filter(|_| !is_undone) {
+    if let Some(theft) = theft_below_former_root(view, now)?.filter(|_| !is_undone) {
         list.add_rotation(outstanding, Some(theft));
     }
     list.add_tasks(|task| matches!(task, Task::RootFiles | Task::Urls));

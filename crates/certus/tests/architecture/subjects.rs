@@ -11,6 +11,8 @@ use crate::source::Tree;
 const STORAGE: [&str; 4] = ["store", "format", "tables", "limits"];
 /// Those that know only the subjects' records, because events, refusals and replies contain them.
 const CORE: [&str; 3] = ["cluster", "audit", "decision"];
+/// The files of a subject that define its records. All settings are defined in one file, so that a new one is cheap.
+const RECORD_FILES: [&str; 2] = ["records", "patch"];
 /// The folders of the crate `ca`, each with those that may import it. No subject can: it is in a lower crate.
 const IMPORTED_BY: [(&str, &[&str]); 3] =
     [("incidents", &["restore", "decide"]), ("restore", &["decide"]), ("decide", &["views"])];
@@ -40,7 +42,7 @@ fn is_allowed(crate_name: &str, from: &str, to: &Module) -> bool {
         _ => {
             !CORE.contains(&from)
                 || CORE.contains(&folder)
-                || to.last().is_some_and(|file| file.ends_with("records"))
+                || to.last().is_some_and(|file| RECORD_FILES.iter().any(|name| file.ends_with(name)))
         }
     }
 }

@@ -106,7 +106,7 @@ fn block_inactive(
     Ok(Reply::Revoked { node: node.clone(), certs, revision: change_set.next_epoch().revision })
 }
 
-/// Revokes one certificate. Where necessary, [`crate::plan_withdrawal`] chooses to revoke the whole node instead.
+/// Revokes one certificate. Where necessary, `plan_withdrawal` in `ca` chooses to revoke the whole node instead.
 fn revoke_cert(
     change_set: &mut ChangeSet<'_>,
     cert: &CertId,

@@ -9,7 +9,7 @@ use certus_subjects::tokens::{self, CreateToken, Terms};
 use super::rules::{is_live, join, request, rule, set, sign, world, world_with};
 use crate::command::Command;
 use crate::command::life_cycle::LifeCycleCommand;
-use crate::command::withdrawal::plan_withdrawal;
+use crate::decide::withdrawal::plan_withdrawal;
 use crate::tests::{self, World, id, key, manager, operator, worker};
 use crate::views::steps::{Presence, next_steps, steps_after_renewal};
 

@@ -11,8 +11,8 @@ use certus_subjects::nodes::{self, Target, require_grant};
 use certus_subjects::rules;
 use certus_subjects::store::{StoreError, View};
 
-use super::Command;
-use super::life_cycle::LifeCycleCommand;
+use crate::command::Command;
+use crate::command::life_cycle::LifeCycleCommand;
 use crate::restore::unrecorded;
 
 /// Returns the commands that carry out the revocation or block `typed` in full. Any other command is returned unchanged.
