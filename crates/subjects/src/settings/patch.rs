@@ -3,7 +3,7 @@
 //! A new setting is a variant of [`Setting`], and an appended field of [`Policy`]. The other records in [`Patched`] date
 //! from the first release.
 
-use certus_pki::{KeyType, Lifetime, PublicUrl};
+use certus_pki::{Feature, KeyType, Lifetime, PublicUrl};
 
 use super::Settings;
 use crate::cluster::ClusterState;
@@ -33,6 +33,21 @@ pub enum Setting {
 }
 
 impl Setting {
+    /// Returns the feature without which the log cannot record this value. A new setting has the feature of its release.
+    pub fn feature(&self) -> Option<Feature> {
+        match self {
+            Setting::RoleInSubject(false) => Some(Feature::SafeDefaults),
+            Setting::LeafLifetime(_)
+            | Setting::IssuerLifetime(_)
+            | Setting::OperatorLifetime(_)
+            | Setting::KeyType(_)
+            | Setting::RoleInSubject(true)
+            | Setting::PublicUrl(_)
+            | Setting::RecoverWithin(_)
+            | Setting::ForgetAfter(_) => None,
+        }
+    }
+
     /// Returns the name and the value, as the audit log shows them.
     pub fn fact(&self) -> (&'static str, String) {
         fn or(value: &Option<impl ToString>, none: &str) -> String {
@@ -69,7 +84,7 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// Returns all settings of the policy, for the audit log.
+    /// Returns the settings for the audit log. List an appended one only if it is set: replay must give the same records (I2).
     pub(crate) fn settings(self) -> Vec<Setting> {
         let Policy { recover_within, forget_after } = self;
         vec![Setting::RecoverWithin(recover_within), Setting::ForgetAfter(forget_after)]

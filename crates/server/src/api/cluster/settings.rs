@@ -6,7 +6,7 @@ use certus_ca::{
 };
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::escape::shorten;
-use certus_pki::{Certificate, Feature, KeyType, Lifetime, NodeSubject, Role, SpiffeId, error_code};
+use certus_pki::{Certificate, KeyType, Lifetime, NodeSubject, Role, SpiffeId, error_code};
 use certus_server_core::issuing::issuance::REPLACED_WITHIN;
 use certus_server_core::state::features::use_features;
 use certus_wire::{parsed, v1};
@@ -59,9 +59,8 @@ impl Cluster {
         let is_new_type = patch
             .iter()
             .any(|setting| matches!(setting, Setting::KeyType(new) if *new != self.key_type(&before)));
-        if request.role_in_subject == Some(false) {
-            // Without it, the log cannot record that new nodes get a bare id too.
-            use_features(&self.context.managers, Feature::SafeDefaults).await?;
+        for feature in patch.iter().filter_map(Setting::feature) {
+            use_features(&self.context.managers, feature).await?;
         }
         let amendment = Amendment::Settings(patch);
         let whole = self.resolved(&amendment, &by)?;
