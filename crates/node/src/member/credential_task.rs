@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::member::backlog::Backlog;
 use crate::member::events::{CredentialEvent, Enforced, WatchEvent};
 use crate::member::journal::Journal;
 use crate::member::kept_file::KeptFile;
@@ -113,7 +114,8 @@ pub(crate) struct CredentialTask {
 
 impl CredentialTask {
     /// Handles events until `stop`.
-    pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<CredentialEvent>) {
+    pub(crate) async fn run(mut self, inbox: mpsc::Receiver<CredentialEvent>) {
+        let mut backlog = Backlog::new(inbox);
         let stop = self.stop.clone();
         self.update_metrics();
         self.follow_peers();
@@ -123,10 +125,11 @@ impl CredentialTask {
             tokio::select! {
                 () = stop.cancelled() => break,
                 () = tokio::time::sleep(pause) => {}
-                event = inbox.recv() => match event {
-                    Some(event) => self.handle(event).await,
-                    None => break,
-                },
+                event = backlog.recv() => {
+                    let Some(mut event) = event else { break };
+                    backlog.extend(&mut event, self.publisher.current().epoch()).await;
+                    self.handle(event).await;
+                }
             }
         }
         self.save_before_stop().await;
