@@ -2,4 +2,5 @@
 
 pub(crate) mod consistent_read;
 pub(crate) mod file_watcher;
+mod subscription;
 pub(crate) mod token_file;

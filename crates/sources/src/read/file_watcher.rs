@@ -11,10 +11,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use certus_pki::file_mode::DATA_LINK;
-use notify::event::{AccessKind, AccessMode, EventKind, ModifyKind};
-use notify::{Event, RecommendedWatcher, RecursiveMode, Watcher};
+use notify::Event;
+use notify::event::{EventKind, ModifyKind};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
+
+use super::subscription::{Handler, Subscription};
 
 /// One pending notification is enough, because reading the files finds all changes.
 const PENDING_MAX: usize = 1;
@@ -22,10 +24,9 @@ const PENDING_MAX: usize = 1;
 /// A watcher of the directories of some files.
 pub(crate) struct FileWatcher {
     files: Vec<PathBuf>,
-    watcher: Option<RecommendedWatcher>,
-    watched: HashMap<PathBuf, Option<DirectoryId>>,
+    watched: HashMap<PathBuf, (Option<DirectoryId>, Subscription)>,
     state: Arc<Mutex<WatcherState>>,
-    sender: mpsc::Sender<()>,
+    handler: Handler,
     /// How often the watcher could not be created or failed.
     failures: u64,
     is_failure_logged: bool,
@@ -57,12 +58,19 @@ impl FileWatcher {
     pub(crate) fn new(files: Vec<PathBuf>) -> (FileWatcher, mpsc::Receiver<()>) {
         let (sender, receiver) = mpsc::channel(PENDING_MAX);
         let files = files.iter().map(|file| std::path::absolute(file).unwrap_or_else(|_| file.clone()));
+        let state = Arc::<Mutex<WatcherState>>::default();
+        let of_handler = state.clone();
+        let handler = Arc::new(move |event: &notify::Result<Event>| {
+            if of_handler.lock().is_relevant(event) {
+                // A pending notification covers this one.
+                let _ = sender.try_send(());
+            }
+        });
         let file_watcher = FileWatcher {
             files: files.collect(),
-            watcher: None,
             watched: HashMap::new(),
-            state: Arc::default(),
-            sender,
+            state,
+            handler,
             failures: 0,
             is_failure_logged: false,
         };
@@ -85,16 +93,6 @@ impl FileWatcher {
         if let Some(why) = failure {
             self.failed(&why);
         }
-        if self.watcher.is_none() {
-            self.watched.clear();
-            match self.create_watcher() {
-                Ok(watcher) => self.watcher = Some(watcher),
-                Err(error) => {
-                    self.failed(&error.to_string());
-                    return false;
-                }
-            }
-        }
         let wanted = watch_plan(&self.files);
         let replaced = {
             let mut state = self.state();
@@ -102,10 +100,10 @@ impl FileWatcher {
             state.dirs = wanted.needed.union(&wanted.optional).cloned().collect();
             std::mem::take(&mut state.replaced)
         };
-        self.unwatch(|dir, id| {
-            replaced.contains(dir)
-                || !(wanted.needed.contains(dir) || wanted.optional.contains(dir))
-                || *id != directory_id(dir)
+        self.watched.retain(|dir, (id, _)| {
+            !replaced.contains(dir)
+                && (wanted.needed.contains(dir) || wanted.optional.contains(dir))
+                && *id == directory_id(dir)
         });
         for dir in wanted.optional.difference(&wanted.needed) {
             // Optional: polling finds these changes too.
@@ -126,56 +124,17 @@ impl FileWatcher {
     }
 
     fn watch(&mut self, dir: &Path) -> notify::Result<()> {
-        if self.watched.contains_key(dir) {
-            return Ok(());
+        if !self.watched.contains_key(dir) {
+            let id = directory_id(dir);
+            self.watched.insert(dir.to_owned(), (id, Subscription::new(dir, self.handler.clone())?));
         }
-        let Some(watcher) = &mut self.watcher else { return Ok(()) };
-        let id = directory_id(dir);
-        watcher.watch(dir, RecursiveMode::NonRecursive)?;
-        self.watched.insert(dir.to_owned(), id);
         Ok(())
-    }
-
-    /// Removes watches that are no longer needed.
-    fn unwatch(&mut self, is_obsolete: impl Fn(&Path, &Option<DirectoryId>) -> bool) {
-        let obsolete: Vec<PathBuf> = self
-            .watched
-            .iter()
-            .filter(|(dir, id)| is_obsolete(dir, id))
-            .map(|(dir, _)| dir.clone())
-            .collect();
-        for dir in obsolete {
-            self.watched.remove(&dir);
-            if let Some(watcher) = &mut self.watcher {
-                // Fails if the system removed the watch with the directory.
-                let _ = watcher.unwatch(&dir);
-            }
-        }
-    }
-
-    fn create_watcher(&self) -> notify::Result<RecommendedWatcher> {
-        let state = self.state.clone();
-        let sender = self.sender.clone();
-        notify::recommended_watcher(move |event: notify::Result<Event>| {
-            let mut state = state.lock();
-            let is_relevant = match event {
-                Ok(event) => state.is_relevant(&event),
-                Err(error) => {
-                    state.failure = Some(error.to_string());
-                    true
-                }
-            };
-            if is_relevant {
-                // A pending notification covers this one.
-                let _ = sender.try_send(());
-            }
-        })
     }
 
     /// Records a failure. Logs it once until everything is watched again.
     fn failed(&mut self, why: &str) {
         self.failures += 1;
-        self.watcher = None;
+
         self.watched.clear();
         if !self.is_failure_logged {
             self.is_failure_logged = true;
@@ -189,12 +148,14 @@ impl FileWatcher {
 }
 
 impl WatcherState {
-    fn is_relevant(&mut self, event: &Event) -> bool {
-        let closed = EventKind::Access(AccessKind::Close(AccessMode::Write));
-        // Reading the files causes events too.
-        if matches!(event.kind, EventKind::Access(_)) && event.kind != closed {
-            return false;
-        }
+    fn is_relevant(&mut self, event: &notify::Result<Event>) -> bool {
+        let event = match event {
+            Ok(event) => event,
+            Err(error) => {
+                self.failure = Some(error.to_string());
+                return true;
+            }
+        };
         let is_gone = matches!(event.kind, EventKind::Remove(_) | EventKind::Modify(ModifyKind::Name(_)));
         let mut is_relevant = event.paths.is_empty() || event.need_rescan();
         for path in &event.paths {
@@ -251,4 +212,57 @@ fn watch_plan(files: &[PathBuf]) -> WatchPlan {
 fn directory_id(dir: &Path) -> Option<DirectoryId> {
     let meta = fs::metadata(dir).ok()?;
     Some(DirectoryId { device: meta.dev(), inode: meta.ino(), created: meta.created().ok() })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    type Watching = (FileWatcher, mpsc::Receiver<()>);
+
+    fn watching(file: &Path) -> Watching {
+        let (mut watcher, notifications) = FileWatcher::new(vec![file.to_owned()]);
+        assert!(watcher.update());
+        (watcher, notifications)
+    }
+
+    async fn notified((_, notifications): &mut Watching) {
+        tokio::time::timeout(Duration::from_secs(30), notifications.recv()).await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_directory_stays_watched_until_its_last_source_stops() {
+        let temp = tempfile::tempdir().unwrap();
+        let [one, other] = ["one", "other"].map(|name| temp.path().join(name).join("tls"));
+        [&one, &other].into_iter().for_each(|dir| fs::create_dir_all(dir).unwrap());
+        let alias = temp.path().join("alias");
+        std::os::unix::fs::symlink(&one, &alias).unwrap();
+        let [mut stays, stops, by_alias, mut elsewhere] =
+            [&one, &one, &alias, &other].map(|dir| watching(&dir.join("tls.crt")));
+        drop((stops, by_alias));
+        fs::write(one.join("tls.crt"), "new").unwrap();
+        notified(&mut stays).await;
+        assert!(elsewhere.1.is_empty(), "a file of the same name in another directory has woken a source");
+        fs::write(other.join("tls.crt"), "new").unwrap();
+        notified(&mut elsewhere).await;
+    }
+
+    #[tokio::test]
+    async fn a_replaced_directory_is_watched_again_while_another_source_has_not_noticed() {
+        let temp = tempfile::tempdir().unwrap();
+        let [link, old, new, later] = ["tls", "old", "new", "later"].map(|name| temp.path().join(name));
+        [&old, &new].into_iter().for_each(|dir| fs::create_dir(dir).unwrap());
+        std::os::unix::fs::symlink(&old, &link).unwrap();
+        let mut slow = watching(&link.join("tls.crt"));
+        std::os::unix::fs::symlink(&new, &later).unwrap();
+        fs::rename(later, &link).unwrap();
+        notified(&mut slow).await;
+        let mut quick = watching(&link.join("tls.key"));
+        // The watcher's thread has passed on the earlier events by now.
+        while quick.1.try_recv().is_ok() {}
+        fs::write(new.join("tls.key"), "new").unwrap();
+        notified(&mut quick).await;
+    }
 }
