@@ -19,7 +19,7 @@ use certus_subjects::history::History;
 use certus_subjects::nodes::{self, Target};
 use certus_subjects::store::{Store, StoreError, View};
 use certus_subjects::tables::Write;
-use certus_subjects::{cluster, issuers, journal, managers, roots, settings, tokens};
+use certus_subjects::{apps, cluster, issuers, journal, managers, roots, settings, tokens};
 
 use crate::command::Command;
 use crate::command::life_cycle::LifeCycleCommand;
@@ -113,6 +113,7 @@ pub(crate) fn execute(
         journal::note_withdrawals(&mut change_set)?;
     }
     note_history(&mut change_set)?;
+    apps::update_indexes(&mut change_set)?;
     // A caller that waits for this revision then also waits until the nodes have the journal entries.
     if let Reply::Done { revision } | Reply::Revoked { revision, .. } = &mut reply {
         *revision = change_set.next_epoch().revision.max(*revision);

@@ -21,10 +21,10 @@ mod views;
 pub use certus_subjects::apps::{
     AccountChange, AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, OrderId, RuleId,
     ServiceAccount, ServiceCert, ServiceCertFilter, ServiceDecision, ServiceHolder, ServiceProfile,
-    ServiceRequest, WorkloadRule, authorization, dependents_end, find_service_certs, has_lost_right,
-    has_successor, live_service_certs, name_proof, open_service_account, plan_service, proven_by,
-    serves_services, service_account, service_account_by_key, service_accounts, service_cert,
-    service_cert_of_order, service_certs, service_certs_called, service_certs_with_address, service_lifetime,
+    ServiceRequest, WorkloadRule, authorization, dependents_end, dependents_of, find_service_certs,
+    has_lost_right, has_successor, live_service_certs, name_proof, open_service_account, plan_service,
+    proven_by, serves_services, service_account, service_account_by_key, service_accounts, service_cert,
+    service_cert_of_order, service_certs, service_certs_called, service_certs_meant_by, service_lifetime,
     service_successor, workload_rules,
 };
 pub use certus_subjects::audit::{

@@ -41,7 +41,10 @@ pub(super) fn migrate(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<(
                 blocks::take_id(change_set, &node, &thief);
             }
         }
-        Some(Feature::SafeDefaults) => change_set.write(History::of(change_set.view)?.into_writes()),
+        Some(Feature::SafeDefaults) => {
+            change_set.write(History::of(change_set.view)?.into_writes());
+            apps::begin_indexes(change_set)?;
+        }
         _ => {}
     }
     Ok(())

@@ -51,7 +51,9 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
     }
     let standings = Standings::read(view, now)?;
     let permit = |account| suspensions::permits(view, Credential::Account(account), now);
-    let certs = apps::live_service_certs(view, now.minus(COUNTS_AFTER_EXPIRY))?;
+    let certs = apps::possibly_due(view, now.minus(COUNTS_AFTER_EXPIRY), now, |issuer| {
+        standings.is_in_order(issuer)
+    })?;
     let (expired, valid) = certs.split_at(certs.partition_point(|cert| cert.not_after < now));
     // The status shows only the start of each list, and a week of expired certificates must not hide the next expiry.
     for cert in valid.iter().chain(expired) {
@@ -78,13 +80,7 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
         }
         // No CRL can list this certificate's revocation, and only a person can replace the certificate.
         let is_stranded = standing.issuer_retires && matches!(cert.holder, ServiceHolder::Manual { .. });
-        let warns_at = match cert.holder {
-            ServiceHolder::Manual { .. } => {
-                certus_pki::renewal::warning_by_hand_at(cert.issued_at, cert.not_after)
-            }
-            _ => cert.due_at(),
-        };
-        if warns_at < now || standing.acceptance == Acceptance::Untrusted || is_stranded {
+        if cert.warns_at() < now || standing.acceptance == Acceptance::Untrusted || is_stranded {
             match cert.holder {
                 ServiceHolder::Manual { .. } => found.due_by_hand.push(cert.clone()),
                 _ => found.overdue_services.push(holder),
@@ -96,7 +92,9 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
     }
     if !found.expired_services.is_empty() {
         // An ACME client that was reinstalled has another account.
-        let served: BTreeSet<String> = valid.iter().flat_map(ServiceCert::all_names).collect();
+        let others =
+            apps::with_any_name(view, found.expired_services.iter().flat_map(ServiceCert::all_names), now)?;
+        let served: BTreeSet<String> = others.iter().flat_map(ServiceCert::all_names).collect();
         found.expired_services.retain(|cert| cert.all_names().any(|name| !served.contains(&name)));
         found.expired_services.reverse();
     }

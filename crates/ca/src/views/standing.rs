@@ -219,6 +219,17 @@ impl<'a> Standings<'a> {
         self.issuer(issuer).0.is_trusted()
     }
 
+    /// Returns true if this issuer for applications signs, and the chains that it gives out lead to the signing root.
+    pub(super) fn is_in_order(&self, issuer: &Sha256) -> Result<bool, StoreError> {
+        let (state, root) = self.issuer(issuer);
+        Ok(state == IssuerState::Signing
+            && self
+                .roots
+                .as_ref()
+                .is_none_or(|roots| root == roots.signing && !self.signed_again.contains_key(issuer))
+            && issuers::above_undone(self.view, root)?.is_none())
+    }
+
     /// Returns the standing of a node. A node's certificate stays valid under every root that signs its issuer.
     fn of_node(&self, node: &NodeRecord, notice: Notice) -> Result<Standing, StoreError> {
         let newest = CERTS.at(node.newest).required(self.view)?;

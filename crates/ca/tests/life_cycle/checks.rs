@@ -4,8 +4,13 @@ use std::collections::BTreeSet;
 
 use certus_ca::{
     Acceptance, Command, Credential, Effects, IssuerState, JoinRequest, Outcome, Permit, Standings, Subject,
+    Usage,
 };
-use certus_pki::{Bundle, CertId, Certificate, Lifetime, Purpose, Role, verify_peer};
+use certus_pki::{Bundle, CertId, Certificate, Feature, Lifetime, Purpose, Role, verify_peer};
+use certus_subjects::cluster::{FEATURES, FeaturesInUse};
+use certus_subjects::format::Document;
+use certus_subjects::store::View;
+use certus_subjects::tables::{Overlay, Write};
 
 use crate::Checked;
 use crate::matrix::{Kind, Renewal, Verifiers};
@@ -26,7 +31,21 @@ impl World {
             }
         }
         self.check_holders()?;
+        self.check_indexes()?;
         self.credentials.keys().try_for_each(|name| self.check_credential(name))
+    }
+
+    /// Checks that the status is the same without the feature `safe-defaults`, when it reads every certificate.
+    fn check_indexes(&self) -> Checked {
+        let mut names = certus_ca::features(&self.store).unwrap();
+        names.retain(|name| name != Feature::SafeDefaults.name());
+        let (key, value) = (FEATURES.key.to_vec(), FeaturesInUse { names }.encode());
+        let mut unindexed = Overlay::new(&self.store);
+        unindexed.write(vec![Write::Put { table: FEATURES.table, key, value }]);
+        let status = |view: &dyn View| certus_ca::outstanding(view, &Usage::default(), self.now()).unwrap();
+        let (indexed, expected) = (status(&self.store), status(&unindexed));
+        ensure!(indexed == expected, "the indexes give {indexed:?}, and the records {expected:?}");
+        Ok(())
     }
 
     /// Checks what holds once everybody has reacted: nobody is left with a request to renew, or with a refused

@@ -196,11 +196,9 @@ impl ListGate {
     /// Returns the names of the programs and workloads whose workers are not connected.
     pub fn programs_away(&self, connected: &Connected) -> Result<Vec<String>, StateError> {
         let state = &self.view.managers.state;
-        let mut certs = state.scan(|view| certus_ca::live_service_certs(view, state.now()))?;
-        certs.retain(|cert| {
-            cert.replaced_by.is_none()
-                && cert.holder.parent().is_some_and(|worker| !connected.contains_key(worker))
-        });
+        let is_away = |worker: &SpiffeId| !connected.contains_key(worker);
+        let mut certs = state.scan(|view| certus_ca::dependents_of(view, is_away, state.now()))?;
+        certs.retain(|cert| cert.replaced_by.is_none());
         let names: BTreeSet<String> = certs.into_iter().map(|cert| Holder::Service(cert).name()).collect();
         Ok(names.into_iter().collect())
     }

@@ -128,11 +128,7 @@ pub(crate) fn same_name(view: &dyn View, name: &str, now: UnixTime) -> Result<Sa
         }
         None => return Ok(SameName::default()),
     };
-    let mut services = match name.contains('@') {
-        true => certus_ca::service_certs_with_address(view, name, now)?,
-        false => certus_ca::service_certs_called(view, name, now)?,
-    };
-    services.sort_by_key(|cert| (cert.replaced_by.is_some(), std::cmp::Reverse(cert.issued_at)));
+    let services = certus_ca::service_certs_meant_by(view, name, now)?;
     let mut adopted = certus_ca::find_adopted_certs(view, name, usize::MAX)?;
     adopted.retain(|cert| cert.has_name(name) && cert.revoked.is_none() && now <= cert.not_after);
     Ok(SameName {

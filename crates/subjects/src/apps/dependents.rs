@@ -3,12 +3,16 @@
 use certus_pki::defaults::LEAF_LIFETIME_MIN;
 use certus_pki::{CertId, NodeId, SpiffeId, UnixTime};
 
-use super::{DEPENDENTS, RuleId, ServiceCert, ServiceHolder, WORKLOAD_RULES, WorkloadRule, service_cert};
+use super::{
+    DEPENDENTS, DEPENDENTS_COUNTS, RuleId, ServiceCert, ServiceHolder, WORKLOAD_RULES, WorkloadRule,
+    service_cert,
+};
+use crate::cluster::cluster_state;
 use crate::nodes::{NodeRecord, NodeState, cert, node};
 use crate::rules::admission;
 use crate::store::{StoreError, View};
 use crate::suspensions::Permit;
-use crate::tables::Slash;
+use crate::tables::{Slash, node_in_key};
 
 /// Returns the ids of the certificates that `worker` requested and that have not expired at `now`, earliest
 /// expiry first.
@@ -25,6 +29,22 @@ pub fn dependents(view: &dyn View, worker: &SpiffeId, now: UnixTime) -> Result<V
     let mut live = Vec::new();
     for id in dependent_ids(view, worker, now)? {
         live.extend(service_cert(view, &id)?.filter(|cert| cert.is_live(now)));
+    }
+    Ok(live)
+}
+
+/// Returns the valid certificates that the workers which match have requested. Reads no record of the other workers.
+pub fn dependents_of(
+    view: &dyn View,
+    matches: impl Fn(&SpiffeId) -> bool,
+    now: UnixTime,
+) -> Result<Vec<ServiceCert>, StoreError> {
+    let Some(cluster) = cluster_state(view)? else { return Ok(Vec::new()) };
+    let mut live = Vec::new();
+    for row in DEPENDENTS_COUNTS.span().keys(view) {
+        if let Some(worker) = node_in_key(&cluster.name, row?.suffix()).filter(&matches) {
+            live.extend(dependents(view, &worker, now)?);
+        }
     }
     Ok(live)
 }

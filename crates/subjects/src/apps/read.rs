@@ -184,38 +184,6 @@ pub fn find_service_certs(view: &dyn View, name: &str, limit: usize) -> Result<V
     Ok(found)
 }
 
-/// Returns all certificates with this name that are neither revoked nor expired at `now`. Common names are case-sensitive,
-/// because applications treat `Ann` and `ann` as different users.
-pub fn service_certs_called(
-    view: &dyn View,
-    name: &str,
-    now: UnixTime,
-) -> Result<Vec<ServiceCert>, StoreError> {
-    let san = name.parse::<San>().ok();
-    let mut is_known = false;
-    for name in san.iter().map(San::to_string).chain([name.to_owned()]) {
-        is_known |= SERVICE_NAMES.at(&name).exists(view)?;
-    }
-    let mut all = if is_known { live_service_certs(view, now)? } else { Vec::new() };
-    all.retain(|cert| {
-        san.as_ref().is_some_and(|san| cert.names.contains(san))
-            || cert.holder.own_name().is_some_and(|candidate| candidate == name)
-    });
-    Ok(all)
-}
-
-/// Returns the valid certificates that have this e-mail address as a SAN or as their common name, ignoring case.
-pub fn service_certs_with_address(
-    view: &dyn View,
-    address: &str,
-    now: UnixTime,
-) -> Result<Vec<ServiceCert>, StoreError> {
-    let address = address.to_lowercase();
-    let mut all = live_service_certs(view, now)?;
-    all.retain(|cert| cert.holder.addresses().contains(&address));
-    Ok(all)
-}
-
 /// Returns true if a certificate that is not revoked has replaced `cert`, directly or through others.
 pub fn has_successor(view: &dyn View, cert: &ServiceCert) -> Result<bool, StoreError> {
     let mut next = cert.replaced_by;

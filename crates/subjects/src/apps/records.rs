@@ -326,6 +326,17 @@ impl ServiceCert {
         }
     }
 
+    /// Returns the time from which the status reports that the certificate has no successor. An index has this time, so
+    /// another formula needs a migration.
+    pub fn warns_at(&self) -> UnixTime {
+        match self.holder {
+            ServiceHolder::Manual { .. } => {
+                certus_pki::renewal::warning_by_hand_at(self.issued_at, self.not_after)
+            }
+            _ => self.renew_by,
+        }
+    }
+
     /// Returns the first of the certificate's names.
     pub fn name(&self) -> String {
         self.all_names().next().unwrap_or_default()

@@ -6,9 +6,9 @@ use super::{
     AccountId, AuthorizationId, AuthorizationOutcome, DayCount, NameProof, OrderId, RuleId, ServiceAccount,
     ServiceCert, WorkloadRule,
 };
-use crate::cluster::Since;
+use crate::cluster::{Since, Until};
 use crate::roots::ChainRoot;
-use crate::tables::{Slash, keys, rows};
+use crate::tables::{Nul, Slash, keys, rows};
 
 keys! {
     AccountId => |id, out| (id.token, id.number).push(out);
@@ -30,6 +30,11 @@ rows! {
     WORKLOAD_RULES[RuleId]: WorkloadRule = "workload rule/";
     SERVICE_CERTS[CertId]: ServiceCert = "service cert/";
     SERVICE_CERTS_BY_EXPIRY[UnixTime, CertId]: () = "service expiry/";
+    /// The certificates that are not revoked, by each name in lower case and by expiry. Needs the feature `safe-defaults`.
+    SERVICE_CERTS_BY_NAME[Nul<String>, UnixTime, CertId]: () = "service by name/";
+    /// The certificates that the status may report, by issuer and by the time from which it may. The value is the expiry.
+    /// Needs the feature `safe-defaults`.
+    SERVICE_CERTS_BY_WARNING[Sha256, UnixTime, CertId]: Until = "service by warning/";
     /// The newest certificate with each name.
     SERVICE_NAMES[String]: CertId = "service name/";
     /// The last certificate of each series.

@@ -112,12 +112,17 @@ pub(super) fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     Some([&prefix[..last], &[prefix[last] + 1]].concat())
 }
 
+/// Decodes a key that consists of a node.
+pub(crate) fn node_in_key(cluster: &ClusterName, key: &[u8]) -> Option<SpiffeId> {
+    let (role, id) = std::str::from_utf8(key).ok()?.split_once('/')?;
+    Some(SpiffeId { cluster: cluster.clone(), role: role.parse().ok()?, id: id.parse().ok()? })
+}
+
 /// Decodes a key that consists of a time and a node.
 pub fn deadline_and_node(cluster: &ClusterName, key: &[u8]) -> Result<(UnixTime, SpiffeId), StoreError> {
     let parts = || {
         let (time, node) = key.split_first_chunk()?;
-        let (role, id) = std::str::from_utf8(node).ok()?.split_once('/')?;
-        let node = SpiffeId { cluster: cluster.clone(), role: role.parse().ok()?, id: id.parse().ok()? };
+        let node = node_in_key(cluster, node)?;
         Some((UnixTime::from_secs((u64::from_be_bytes(*time) ^ SIGN_BIT).cast_signed()), node))
     };
     parts().ok_or_else(|| StoreError {

@@ -1,6 +1,7 @@
 //! Services: tokens, ACME accounts, proofs of names, and certificates.
 
 mod authorizations;
+mod indexes;
 mod life_cycle;
 mod programs;
 mod shared_keys;

@@ -64,7 +64,13 @@ impl Cluster {
     pub(super) fn workloads(&self, only: Option<&NodeId>) -> Result<v1::WorkloadList, Status> {
         let now = self.context.state.now();
         let (rules, certs) = self.context.state.scan(|view| {
-            Ok((certus_ca::workload_rules(view, only)?, certus_ca::live_service_certs(view, now)?))
+            let rules = certus_ca::workload_rules(view, only)?;
+            let certs = certus_ca::dependents_of(
+                view,
+                |worker| rules.iter().any(|rule| rule.matches(&worker.id)),
+                now,
+            )?;
+            Ok((rules, certs))
         })?;
         let mut running: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
         for cert in certs {

@@ -53,7 +53,7 @@ fn program(texts: &[&str]) -> ServiceRequest {
     of(ServiceHolder::Program { node: worker("db-1"), entry: "/etc/db".to_owned() }, texts)
 }
 
-fn by_hand(operator: &SpiffeId, subject: &str, texts: &[&str]) -> ServiceRequest {
+pub(super) fn by_hand(operator: &SpiffeId, subject: &str, texts: &[&str]) -> ServiceRequest {
     let subject = subject.parse::<Subject>().unwrap().der().to_vec();
     of(ServiceHolder::Manual { operator: operator.clone(), subject, emails: Vec::new() }, texts)
 }
