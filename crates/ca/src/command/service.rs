@@ -83,6 +83,14 @@ pub enum ServiceCommand {
         /// The manager that has checked the request.
         by: SpiffeId,
     } = 8,
+    /// Revokes all valid certificates with a name or an e-mail address, in one revision. There may be none left.
+    RevokeNamed {
+        name: String,
+        /// The newest of them when the command was proposed, for the audit record of a refusal.
+        newest: CertId,
+        reason: Reason,
+        by: SpiffeId,
+    } = 14,
     /// Adds rules for a workload, and confirms those that exist and are suspended.
     AllowWorkload {
         workload: NodeId,
@@ -123,6 +131,7 @@ impl ServiceCommand {
             | ServiceCommand::ConfirmRules { .. }
             | ServiceCommand::ForbidWorkload { .. } => Feature::OtherPrograms,
             ServiceCommand::RecordAuthorization { .. } => Feature::LifeCycle,
+            ServiceCommand::RevokeNamed { .. } => Feature::SafeDefaults,
             _ => Feature::Services,
         }
     }
@@ -143,6 +152,7 @@ impl ServiceCommand {
             | ServiceCommand::ConfirmRules { by, .. }
             | ServiceCommand::ForbidWorkload { by, .. }
             | ServiceCommand::RequestRenewal { by, .. }
+            | ServiceCommand::RevokeNamed { by, .. }
             | ServiceCommand::Revoke { by, .. } => by,
         }
     }

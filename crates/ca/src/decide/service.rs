@@ -64,6 +64,9 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &ServiceCommand) 
             );
             ServiceReply::RulesChanged { revision: change_set.next_revision() }
         }
+        ServiceCommand::RevokeNamed { name, reason, by, .. } => {
+            apps::revoke_named(change_set, name, *reason, by)?
+        }
         ServiceCommand::RequestRenewal { cert, by } => request_renewal(change_set, cert, by)?,
         ServiceCommand::Revoke { cert, reason, account, by } => {
             change_set.require_manager(by)?;
@@ -102,6 +105,9 @@ pub(super) fn refusal_event(command: &ServiceCommand) -> Event {
         }
         ServiceCommand::ConfirmRules { unchanged_since, .. } => {
             ServiceEvent::RulesConfirmed { unchanged_since: *unchanged_since }
+        }
+        ServiceCommand::RevokeNamed { newest, reason, .. } => {
+            return Event::CertRevoked { cert: *newest, reason: *reason };
         }
         ServiceCommand::RequestRenewal { cert, .. } => ServiceEvent::RenewalRequested { cert: *cert },
         ServiceCommand::Revoke { cert, reason, account, .. } => {

@@ -141,6 +141,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
             ServiceCommand::RecordProof { .. } | ServiceCommand::RecordAuthorization { .. } => NO_RIGHTS,
             ServiceCommand::ChangeAccount { .. }
             | ServiceCommand::RequestRenewal { .. }
+            | ServiceCommand::RevokeNamed { .. }
             | ServiceCommand::Revoke { .. } => PART,
         },
         Command::LifeCycle(command) => match command {

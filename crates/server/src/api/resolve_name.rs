@@ -106,6 +106,8 @@ fn without_cluster_of_workload<'a>(view: &dyn View, name: &'a str) -> Result<&'a
 /// The valid certificates with one name whose holders are no nodes, and the logins with that e-mail address.
 #[derive(Default)]
 pub(crate) struct SameName {
+    /// The name as certificates have it.
+    pub(crate) name: String,
     /// The newest first.
     pub(crate) services: Vec<ServiceCert>,
     pub(crate) adopted: Vec<AdoptedCert>,
@@ -132,6 +134,7 @@ pub(crate) fn same_name(view: &dyn View, name: &str, now: UnixTime) -> Result<Sa
     let mut adopted = certus_ca::find_adopted_certs(view, name, usize::MAX)?;
     adopted.retain(|cert| cert.has_name(name) && cert.revoked.is_none() && now <= cert.not_after);
     Ok(SameName {
+        name: name.to_owned(),
         services,
         adopted,
         receipts: certus_ca::journal::receipts_called(view, name, now)?,

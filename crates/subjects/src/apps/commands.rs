@@ -3,7 +3,8 @@
 use certus_pki::{CertId, Reason, SpiffeId};
 
 use super::{
-    SERVICE_CERTS, ServiceCert, ServiceHolder, revoke_cert, revoke_stolen_keys, service_cert, stolen_accounts,
+    SERVICE_CERTS, ServiceCert, ServiceHolder, revoke_cert, revoke_stolen_keys, service_cert,
+    service_certs_meant_by, stolen_accounts,
 };
 use crate::audit::{Event, ServiceEvent};
 use crate::decision::{self, Abort, ChangeSet, Refusal, Reply, ServiceReply};
@@ -54,6 +55,27 @@ pub(crate) fn revoke_by_operator(
     change_set.audit_by(by, Event::CertRevoked { cert: *cert, reason });
     let revision = change_set.next_revision();
     Ok(Some(Reply::Service(ServiceReply::Revoked { cert: *cert, revision })))
+}
+
+/// Revokes all valid certificates with a name or an e-mail address. Each gets its own audit record.
+pub fn revoke_named(
+    change_set: &mut ChangeSet<'_>,
+    name: &str,
+    reason: Reason,
+    by: &SpiffeId,
+) -> Result<ServiceReply, Abort> {
+    change_set.require_active(by)?;
+    let records = service_certs_meant_by(change_set.view, name, change_set.at)?;
+    let (certs, keys): (Vec<_>, Vec<_>) = records.iter().map(|record| (record.cert, record.key_hash)).unzip();
+    for record in &records {
+        revoke_cert(change_set, record.clone(), reason);
+        change_set.audit_by(by, Event::CertRevoked { cert: record.cert, reason });
+    }
+    revoke_stolen_keys(change_set, &keys, reason, &certs)?;
+    if reason == Reason::KeyCompromise {
+        stolen_accounts(change_set, &records)?;
+    }
+    Ok(ServiceReply::NameRevoked { certs, revision: change_set.next_epoch().revision })
 }
 
 pub fn revoke_record(

@@ -144,6 +144,8 @@ pub enum ServiceReply {
     Revoked { cert: CertId, revision: u64 } = 7,
     /// The rules of a workload were changed.
     RulesChanged { revision: u64 } = 8,
+    /// The valid certificates with a name were revoked, the newest first.
+    NameRevoked { certs: Vec<CertId>, revision: u64 } = 9,
 }
 
 impl Document for Result<Reply, Refusal> {

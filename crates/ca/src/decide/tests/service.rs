@@ -3,6 +3,7 @@
 mod authorizations;
 mod indexes;
 mod life_cycle;
+mod named;
 mod programs;
 mod shared_keys;
 mod token_options;

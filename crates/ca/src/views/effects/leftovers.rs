@@ -287,6 +287,10 @@ impl Comparison<'_> {
                 Command::Revoke { target: Target::Cert(cert), .. } => parents.extend(
                     apps::service_cert(self.before, cert)?.and_then(|cert| cert.holder.parent().cloned()),
                 ),
+                Command::Service(ServiceCommand::RevokeNamed { name, .. }) => {
+                    let certs = apps::service_certs_meant_by(self.before, name, self.now)?;
+                    parents.extend(certs.iter().filter_map(|cert| cert.holder.parent().cloned()));
+                }
                 Command::Service(ServiceCommand::ForbidWorkload { workload, nodes, .. }) => {
                     let all = apps::workload_rules(self.before, Some(workload))?.into_iter();
                     rules.extend(all.filter(|rule| nodes.is_empty() || nodes.contains(&rule.nodes)));

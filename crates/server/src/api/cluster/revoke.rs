@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use certus_ca::{
-    BlockTarget, Command, LifeCycleCommand, NodeRecord, Outcome, Refusal, Reply, ServiceHolder, ServiceReply,
-    Subject, Target,
+    BlockTarget, Command, LifeCycleCommand, NodeRecord, Outcome, Refusal, Reply, ServiceCommand,
+    ServiceReply, Subject, Target,
 };
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{CertId, Certificate, Feature, Grant, Reason, Serial, SpiffeId, error_code};
@@ -36,7 +36,7 @@ impl Cluster {
         let mut node = whole_node.clone();
         let mut certs = Vec::new();
         let mut revision = 0;
-        // A client that renews each hour has thousands of valid certificates. A node comes before its unrecorded ones.
+        // Without the feature `safe-defaults`, each certificate with a name has a command. A node comes before its unrecorded ones.
         let mut replies = Vec::new();
         for batch in commands.chunks(if commands.iter().any(|command| node_of(command).is_some()) {
             1
@@ -60,6 +60,10 @@ impl Cluster {
                 Reply::AdoptedCertRevoked { cert, revision }
                 | Reply::Service(ServiceReply::Revoked { cert, revision }) => {
                     certs.push(cert);
+                    revision
+                }
+                Reply::Service(ServiceReply::NameRevoked { certs: revoked, revision }) => {
+                    certs.extend(revoked);
                     revision
                 }
                 Reply::Done { revision } => revision,
@@ -101,19 +105,24 @@ impl Cluster {
         let (state, name) = (&self.context.state, &request.name);
         let revoke = |target| Command::Revoke { target, reason, by: by.clone() };
         let same = state.scan(|view| resolve_name::same_name(view, name, state.now()))?;
-        // The revocation of a stolen key also ends the other certificates with that key.
-        let ends_key = reason == Reason::KeyCompromise;
-        // It ends those of the same ACME account too.
-        let ends_account = ends_key && state.uses(Feature::SafeDefaults)?;
-        let (mut keys, mut accounts) = (BTreeSet::new(), BTreeSet::new());
-        let services = same.services.iter().filter(|cert| keys.insert(cert.key_hash) || !ends_key);
-        let services = services.filter(|cert| match cert.holder {
-            ServiceHolder::Account { account, .. } => accounts.insert(account) || !ends_account,
-            _ => true,
-        });
-        let certs = services.map(|cert| cert.cert).chain(same.adopted.iter().map(|cert| cert.cert));
-        let certs = certs.chain(same.receipts.iter().map(|receipt| receipt.cert));
-        let mut commands: Vec<Command> = certs.map(|cert| revoke(Target::Cert(cert))).collect();
+        let mut commands = match same.services.first() {
+            Some(newest) if state.uses(Feature::SafeDefaults)? => {
+                let (name, newest, by) = (same.name, newest.cert, by.clone());
+                vec![Command::Service(ServiceCommand::RevokeNamed { name, newest, reason, by })]
+            }
+            _ => {
+                // The revocation of a stolen key also ends the other certificates with that key.
+                let mut keys = BTreeSet::new();
+                let certs = same
+                    .services
+                    .iter()
+                    .filter(|cert| keys.insert(cert.key_hash) || reason != Reason::KeyCompromise);
+                certs.map(|cert| revoke(Target::Cert(cert.cert))).collect()
+            }
+        };
+        let others =
+            same.adopted.iter().map(|cert| cert.cert).chain(same.receipts.iter().map(|receipt| receipt.cert));
+        commands.extend(others.map(|cert| revoke(Target::Cert(cert))));
         // The thief of a login may have the person's account, and could log in under another id.
         let is_theft = reason == Reason::KeyCompromise && !same.logins.is_empty();
         if is_theft && self.grant_of(by, Grant::None)? == Grant::Admin {
