@@ -28,8 +28,8 @@ pub use certus_subjects::apps::{
     service_successor, workload_rules,
 };
 pub use certus_subjects::audit::{
-    AuditRecord, Event, LifeCycleEvent, ServiceEvent, after_audit_record, audit_end, audit_hash, before_last,
-    list_audit,
+    AuditRecord, Event, LifeCycleEvent, ServiceEvent, after_audit_record, audit_end, audit_hash,
+    audit_records_before, before_last, list_audit,
 };
 pub use certus_subjects::blocks::{
     Absence, AddressClaims, Block, BlockTarget, NameSource, addresses, block, blocks_on, claims_with_address,

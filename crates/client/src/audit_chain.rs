@@ -49,6 +49,9 @@ impl Chain {
         if request.last > 0 {
             self.number = page.last_number.saturating_sub(request.last);
         }
+        if request.since.is_some() {
+            self.number = page.skipped;
+        }
         page.entries.iter().for_each(|entry| self.check_entry(entry));
         if page.next.is_empty() {
             self.check_end(page);
@@ -113,6 +116,16 @@ mod tests {
         assert_eq!(broken(2, &listed(&[4, 5], 5)), None);
         assert_eq!(broken(9, &listed(&[1, 2], 2)), None);
         assert_eq!(broken(2, &listed(&[5], 5)), Some((4, "is missing")));
+    }
+
+    #[test]
+    fn a_period_begins_after_the_skipped_entries() {
+        for (numbers, missing) in [(&[4, 5][..], None), (&[5], Some(4))] {
+            let mut chain = Chain::default();
+            let request = v1::ListAuditRequest { since: Some(1), ..v1::ListAuditRequest::default() };
+            chain.check(&request, &v1::AuditList { skipped: 3, ..listed(numbers, 5) });
+            assert_eq!(chain.broken.map(|broken| broken.number), missing);
+        }
     }
 
     #[test]

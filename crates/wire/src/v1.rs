@@ -1394,6 +1394,9 @@ pub struct ListAuditRequest {
     /// Returns the records after this number, regardless of `after`.
     #[prost(uint64, optional, tag = "4")]
     pub after_number: ::core::option::Option<u64>,
+    /// Lets the first page skip records from before this time. Some older records may remain.
+    #[prost(int64, optional, tag = "5")]
+    pub since: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AuditList {
@@ -1407,6 +1410,9 @@ pub struct AuditList {
     pub last_number: u64,
     #[prost(bytes = "vec", tag = "4")]
     pub last_hash: ::prost::alloc::vec::Vec<u8>,
+    /// The number of records that `since` has skipped.
+    #[prost(uint64, tag = "5")]
+    pub skipped: u64,
 }
 /// An audit record; records are in order.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -17,18 +17,24 @@ impl Cluster {
     pub(super) fn audit(&self, request: &v1::ListAuditRequest) -> Result<v1::AuditList, Status> {
         let (after, limit) = page_of(&request.after, request.limit);
         let read = self.context.state.scan(|view| {
-            let begin = match (request.last, request.after_number) {
+            let since = request
+                .since
+                .filter(|_| after.is_none() && request.last == 0 && request.after_number.is_none());
+            let skipped = since
+                .map(|since| certus_ca::audit_records_before(view, UnixTime::from_secs(since)))
+                .transpose()?;
+            let begin = match (request.last, request.after_number.or(skipped)) {
                 (_, Some(number)) => Some(certus_ca::after_audit_record(number)),
                 (0, None) => after,
                 (last, None) => certus_ca::before_last(view, last)?,
             };
             let page = certus_ca::list_audit(view, begin.as_ref(), limit)?;
-            Ok((entries(view, page.items)?, page.next, certus_ca::audit_end(view)?))
+            Ok((entries(view, page.items)?, page.next, certus_ca::audit_end(view)?, skipped.unwrap_or(0)))
         });
-        let (entries, next, end) = read?;
+        let (entries, next, end, skipped) = read?;
         let end = end.map(|(number, hash)| (number, hash.as_bytes().to_vec()));
         let (last_number, last_hash) = end.unwrap_or_default();
-        Ok(v1::AuditList { entries, next: cursor(next), last_number, last_hash })
+        Ok(v1::AuditList { entries, next: cursor(next), last_number, last_hash, skipped })
     }
 }
 

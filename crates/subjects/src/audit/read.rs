@@ -1,12 +1,15 @@
 //! Reads the audit log.
 
-use certus_pki::Sha256;
+use certus_pki::{Lifetime, Sha256, UnixTime};
 
 use super::{AUDIT, AUDIT_HEAD, AuditRecord};
 use crate::cluster;
 use crate::format::Document;
 use crate::store::{StoreError, View};
 use crate::tables::{Cursor, Page, page_of};
+
+/// A refusal does not advance the cluster's time. So the next leader's records can be earlier, by the difference of their clocks.
+const AUDIT_DISORDER_MAX: Lifetime = Lifetime::from_secs(60);
 
 /// Calls `each` for every change in the audit log, oldest first. Each time is adjusted for later clock corrections.
 ///
@@ -30,6 +33,24 @@ pub fn before_last(view: &dyn View, count: u64) -> Result<Option<Cursor>, StoreE
     let head = AUDIT_HEAD.get(view)?;
     let before = head.map_or(0, |head| head.count).saturating_sub(count);
     Ok((before > 0).then(|| after_audit_record(before)))
+}
+
+/// Returns a number of records at the start of the log that are all older than `since`, by binary search.
+pub fn audit_records_before(view: &dyn View, since: UnixTime) -> Result<u64, StoreError> {
+    let since = since.minus(AUDIT_DISORDER_MAX);
+    let (mut older, mut end) = (0, AUDIT_HEAD.get(view)?.map_or(0, |head| head.count));
+    // After a correction of the clock, later times stand before earlier ones.
+    if cluster::was_ahead_of(view, since)? {
+        return Ok(0);
+    }
+    while older < end {
+        let middle = (older + end).div_ceil(2);
+        match AUDIT.at(middle).get(view)?.is_some_and(|record| record.at < since) {
+            true => older = middle,
+            false => end = middle - 1,
+        }
+    }
+    Ok(older)
 }
 
 /// Returns the cursor after the audit record with this number.

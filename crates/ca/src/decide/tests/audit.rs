@@ -52,3 +52,20 @@ fn a_refused_renewal_is_recorded_without_a_certificate() {
     assert_eq!(last.event, Event::Renewed { from: held.cert, cert: None });
     assert_eq!((last.by, last.refused), (Some(held.identity), Some(refused.code())));
 }
+
+#[test]
+fn a_period_skips_only_older_records() {
+    let mut world = World::initialised();
+    let mut times = vec![world.now];
+    for number in 1..=9 {
+        world.wait(certus_pki::Lifetime::from_hours(1));
+        world.worker(number, &format!("web-{number}"));
+        times.push(world.now);
+    }
+    times.push(world.now.plus(certus_pki::Lifetime::from_hours(1)));
+    let all = certus_subjects::audit::list_audit(&world.store, None, 500).unwrap().items;
+    for since in times {
+        let older = all.iter().filter(|record| record.at < since).count() as u64;
+        assert_eq!(certus_subjects::audit::audit_records_before(&world.store, since).unwrap(), older);
+    }
+}

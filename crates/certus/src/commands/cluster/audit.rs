@@ -41,7 +41,7 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn run(context: &Context, audit: ClusterAudit) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;
     let wanted = usize::try_from(audit.last).unwrap_or(usize::MAX);
-    // With a filter, the newest matches may be anywhere: read all, and keep the newest.
+    // With a filter, the newest matches may be anywhere in the period: read all, and keep the newest.
     let is_filtered = audit.node.is_some() || audit.event.is_some() || audit.refused || audit.since.is_some();
     let since = audit.since.map(|since| format::now().minus(since).secs());
     // A new cluster enables some thirty features, which would hide what people did.
@@ -59,13 +59,15 @@ pub(crate) async fn run(context: &Context, audit: ClusterAudit) -> Result<Exit, 
     let mut request = v1::ListAuditRequest {
         limit: PAGE,
         last: if audit.all || is_filtered { 0 } else { audit.last },
+        // An investigation must verify the whole chain, and not rely on the times in it.
+        since: since.filter(|_| !audit.all),
         ..v1::ListAuditRequest::default()
     };
     loop {
         let page = managers.audit(request.clone()).await?;
         let is_last = page.next.is_empty();
         chain.check(&request, &page);
-        request = v1::ListAuditRequest { after: page.next, last: 0, ..request };
+        request = v1::ListAuditRequest { after: page.next, last: 0, since: None, ..request };
         let found: Vec<v1::AuditEntry> = page.entries.into_iter().filter(is_wanted).collect();
         if (is_filtered && !audit.all) || audit.follow {
             newest.extend(found);
