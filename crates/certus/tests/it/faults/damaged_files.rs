@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::support::harness::{Said, World, port};
+use crate::support::harness::{Said, World, port, until};
 
 /// An initialised cluster whose manager was started once and stopped.
 fn founded() -> World {
@@ -89,6 +89,11 @@ fn flipped_bits_of_the_store_never_make_another_truth() {
     let certs = |world: &World| world.run(&["cert", "list", "--all", "--json"]).ok().stdout;
     let manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
     manager.ready(&world.path("m1"));
+    until(
+        "the manager has replaced its first certificate",
+        || certs(&world).contains("renewed"),
+        || manager.log(),
+    );
     let truth = certs(&world);
     assert_eq!(manager.end(), 0);
     let stores = ["log.redb", "state.redb"].map(|name| found(&world.path("m1"), name));

@@ -375,22 +375,23 @@ impl Daemon {
         self.ended()
     }
 
-    /// Sends a signal that the daemon may survive.
+    /// Sends a signal that the daemon may survive. After `STOP`, waits until all its threads have stopped.
     #[track_caller]
     pub(crate) fn signal(&self, signal: rustix::process::Signal) {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, signal).unwrap();
+        use rustix::process::{Signal, WaitId, WaitIdOptions, kill_process, waitid};
+        kill_process(self.pid(), signal).unwrap();
+        if signal == Signal::STOP {
+            let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            waitid(WaitId::Pid(self.pid()), options).unwrap();
+        }
     }
 
     /// Copies a directory of the running daemon, as a snapshot of its machine would. The daemon is paused meanwhile,
     /// because `cp` fails if a file is renamed while it copies.
     #[track_caller]
     pub(crate) fn snapshot(&self, from: &Path, to: &Path) {
-        use rustix::process::{Signal, WaitOptions, waitpid};
+        use rustix::process::Signal;
         self.signal(Signal::STOP);
-        assert!(
-            waitpid(Some(self.pid()), WaitOptions::UNTRACED).unwrap().is_some_and(|(_, how)| how.stopped())
-        );
         let copied = Command::new("cp").arg("-a").args([from, to]).bounded_output().unwrap();
         self.signal(Signal::CONT);
         assert!(copied.status.success(), "{}", String::from_utf8_lossy(&copied.stderr));
