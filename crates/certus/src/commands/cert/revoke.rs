@@ -69,10 +69,7 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
     }
     if let Some(chain) = revoke.object.as_deref().map(chain_in_file).transpose()?.flatten() {
         object = chain[0].serial.to_string();
-        let is_unknown = |error: &Diagnostic| {
-            [error_code::UNKNOWN_NODE, error_code::UNKNOWN_CERTIFICATE].contains(&error.code)
-        };
-        if managers.find_certs(&object).await.is_err_and(|error| is_unknown(&error)) {
+        if managers.find_certs(&object).await.is_err_and(|error| same_name::is_unknown(&error)) {
             let chain = chain.into_iter().map(|certificate| certificate.der).collect();
             all = Some(Event::RevokeChain(v1::RevokeChain { chain, reason }));
         }

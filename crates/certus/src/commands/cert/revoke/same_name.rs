@@ -3,8 +3,8 @@
 use certus_cli::context::Context;
 use certus_cli::output::format;
 use certus_cli::output::terminal::count;
-use certus_client::operator::{ManagerClient, PAGE};
-use certus_pki::{Diagnostic, San, UnixTime};
+use certus_client::operator::ManagerClient;
+use certus_pki::{Diagnostic, San, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 
@@ -49,31 +49,19 @@ async fn find(
         name.strip_prefix("spiffe://").and_then(|id| id.split_once('/')).map_or(name, |(_, path)| path);
     let name = name.parse::<San>().map_or_else(|_| name.to_owned(), |name| name.to_string());
     let now = format::now();
-    let mut found = Vec::new();
-    let mut after = Vec::new();
-    loop {
-        let request = v1::ListCertsRequest {
-            after,
-            limit: PAGE,
-            id_prefix: name.clone(),
-            // Without `all`, the managers leave out replaced certificates.
-            all: true,
-            services: true,
-            without_der: true,
-            ..v1::ListCertsRequest::default()
-        };
-        let page = managers.certs(request).await?;
-        let is_valid =
-            |cert: &&v1::ServiceCert| cert.revoked_at.is_none() && format::at(cert.not_after) > now;
-        let with_name =
-            page.services.iter().filter(|cert| cert.names.contains(&name) || cert.own_name == name);
-        found.extend(with_name.filter(is_valid).map(|cert| StillValid::of(context, cert)));
-        if page.next.is_empty() || found.len() >= NAMED_MAX {
-            found.truncate(NAMED_MAX);
-            return Ok(found);
-        }
-        after = page.next;
-    }
+    let mut certs = match managers.find_certs(&format!("service/{name}")).await {
+        Err(error) if is_unknown(&error) => Vec::new(),
+        found => found?.services,
+    };
+    certs.retain(|cert| cert.revoked_at.is_none() && format::at(cert.not_after) > now);
+    certs.retain(|cert| cert.names.contains(&name) || cert.own_name == name);
+    certs.sort_by_key(|cert| cert.not_after);
+    Ok(certs.iter().take(NAMED_MAX).map(|cert| StillValid::of(context, cert)).collect())
+}
+
+/// Returns true if the managers know no single node or certificate by the name.
+pub(super) fn is_unknown(error: &Diagnostic) -> bool {
+    [error_code::UNKNOWN_NODE, error_code::UNKNOWN_CERTIFICATE].contains(&error.code)
 }
 
 impl StillValid {
