@@ -16,7 +16,7 @@ fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
     group.world.write("pass", "correct horse\n");
     group.world.run(&["cluster", "backup", "b", "--data-dir", "m1", "--passphrase-file", "pass"]).ok();
     let files = IdentityDir::at(group.world.path("web-1/certs/worker-web-1"));
-    let issuers = || files.load().unwrap().unwrap().bundle.issuers().len();
+    let issuers = || files.look().unwrap().unwrap().bundle.issuers().len();
     let report = ["manager", "remove", "m2", "--compromised", "--yes"];
     let unrecorded = [&report[..], &["--unrecorded"]].concat();
     group.world.run(&unrecorded).failed(2, "CT-5101");
@@ -54,7 +54,7 @@ fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
     let said = group.world.run(&[&unrecorded[..], &["--json"]].concat()).ok().json();
     assert_eq!(said["tokens"], 1, "{said:#}");
     assert!(said["steps"].to_string().contains("replace-root"), "{said:#}");
-    let is_distrusted = || files.load().unwrap().unwrap().bundle.distrusted().len() > 0;
+    let is_distrusted = || files.look().unwrap().unwrap().bundle.distrusted().len() > 0;
     until("the worker distrusts that issuer", is_distrusted, || worker.log());
     group.world.run(&unrecorded).ok();
     // The manager has never accepted that issuer, and must know it as distrusted all the same.
@@ -62,8 +62,8 @@ fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
     returned.wait_for_log("CT-1106");
     let late_files = IdentityDir::at(group.world.path("late/certs/worker-late"));
     let is_told = || {
-        let bundle = late_files.load().unwrap().unwrap().bundle;
-        bundle.issuers().eq(files.load().unwrap().unwrap().bundle.issuers()) && bundle.distrusted().len() > 0
+        let bundle = late_files.look().unwrap().unwrap().bundle;
+        bundle.issuers().eq(files.look().unwrap().unwrap().bundle.issuers()) && bundle.distrusted().len() > 0
     };
     until("a refused worker accepts that issuer no more", is_told, || returned.log());
     until("nor do its CRLs", || group.world.shell(verify).code != 0, || returned.log());
@@ -130,7 +130,7 @@ fn i10_a_worker_from_a_stolen_manager_returns_its_revocations_when_it_joins_agai
     let late = start_late(&group, &group.addresses(), "--token-file again.token");
     until("the revocation is back", is_blocked, || late.log());
     let files = IdentityDir::at(world.path("web-1/certs/worker-web-1"));
-    let is_told = || files.load().unwrap().unwrap().bundle.revocations().len() > 0;
+    let is_told = || files.look().unwrap().unwrap().bundle.revocations().len() > 0;
     until("the other worker has it", is_told, || other.log());
     assert!(!waiting().contains("worker/late"), "{}", waiting());
     world.line("approve --restored --yes").ok();

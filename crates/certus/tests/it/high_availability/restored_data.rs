@@ -61,6 +61,6 @@ fn i5_a_lone_manager_that_is_put_back_says_so_and_its_later_revocations_are_enfo
 
     revoke(&group.world, "b");
     let files = IdentityDir::at(group.world.path("service/certs/worker-service"));
-    let known = files.load().unwrap().unwrap().bundle.revocations().len();
+    let known = files.look().unwrap().unwrap().bundle.revocations().len();
     assert_eq!(known, 2, "the lost revocation stays in force, and the later one is");
 }

@@ -62,7 +62,7 @@ fn all_have_the_same_root_though_managers_are_killed_after_each_step() {
     for id in ["web-1", "web-2", "web-3", "web-4"] {
         let stored = IdentityDir::at(group.world.path(&format!("{id}/certs/worker-{id}")));
         let trusts = || {
-            let bundle = stored.load().unwrap().unwrap().bundle;
+            let bundle = stored.look().unwrap().unwrap().bundle;
             bundle.roots().iter().map(|root| Value::from(root.key_hash().to_string())).eq(root.clone())
         };
         until(&format!("{id} trusts the root of the managers"), trusts, || group.logs());
