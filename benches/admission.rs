@@ -42,7 +42,12 @@ async fn run() -> Result<(), Failure> {
     println!("MiB of a manager: {:.1} at the start", manager.anonymous()? / 1024.0);
     for wave in 1..=3 {
         admit(&channels, requests(&key, "client", &format!("wave{wave}"), jobs)?).await?;
-        while ClusterClient::new(channels[0].clone()).status(v1::StatusRequest {}).await?.get_ref().nodes > 2
+        while ClusterClient::new(channels[0].clone())
+            .status(v1::StatusRequest::default())
+            .await?
+            .get_ref()
+            .nodes
+            > 2
         {
             tokio::time::sleep(Duration::from_secs(2)).await;
         }

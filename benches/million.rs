@@ -83,7 +83,7 @@ async fn start(name: &str, cluster: &mut Cluster) -> Result<(), Failure> {
     println!("{name}: listens after {listens:.2} s, first change committed after {first:.2} s");
     memory(&format!("{name}, started"), cluster)?;
     let begin = Instant::now();
-    let status = ClusterClient::new(channel).status(v1::StatusRequest {}).await?.into_inner();
+    let status = ClusterClient::new(channel).status(v1::StatusRequest::default()).await?.into_inner();
     println!("{name}: status of {} nodes in {:.1} ms", status.nodes, begin.elapsed().as_secs_f64() * 1e3);
     Ok(())
 }

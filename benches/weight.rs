@@ -87,7 +87,7 @@ async fn idle(certus: &Path) -> Result<(), Failure> {
     let channel = cluster.channel(manager).await?;
     let mut client = certus_wire::v1::cluster_client::ClusterClient::new(channel);
     let begin = Instant::now();
-    while client.status(certus_wire::v1::StatusRequest {}).await?.into_inner().connected.is_empty() {
+    while client.status(certus_wire::v1::StatusRequest::default()).await?.into_inner().connected.is_empty() {
         if begin.elapsed() > JOINS_WITHIN {
             return Err("the worker has no watch stream".into());
         }

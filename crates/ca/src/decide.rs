@@ -19,7 +19,7 @@ use certus_subjects::history::History;
 use certus_subjects::nodes::{self, Target};
 use certus_subjects::store::{Store, StoreError, View};
 use certus_subjects::tables::Write;
-use certus_subjects::{apps, cluster, issuers, journal, managers, roots, settings, tokens};
+use certus_subjects::{apps, archive, cluster, issuers, journal, managers, roots, settings, tokens};
 
 use crate::command::Command;
 use crate::command::life_cycle::LifeCycleCommand;
@@ -176,7 +176,10 @@ fn carry_out(change_set: &mut ChangeSet<'_>, command: &Command) -> Result<Reply,
         Command::AdoptCa(adopt) => roots::adopt(change_set, adopt)?,
         Command::AdoptIssuer { issuer, by } => roots::adopt_issuer(change_set, issuer, by)?,
         Command::DistrustAdoptedCa { by } => roots::distrust_adopted(change_set, by)?,
-        Command::SetPolicy { policy, by } => settings::set_policy(change_set, *policy, by)?,
+        Command::SetPolicy { policy, by } => {
+            archive::follow(change_set, *policy)?;
+            settings::set_policy(change_set, *policy, by)?
+        }
         Command::SetPublicUrl { url, by } => settings::set_public_url(change_set, url.as_ref(), by)?,
         Command::SetGrant { node, grant, by } => nodes::set_grant(change_set, node, *grant, by)?,
         Command::Restore { made_at, by } => restore::begin_next(change_set, Some(*made_at), by)?,

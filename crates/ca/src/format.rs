@@ -13,8 +13,8 @@ use certus_subjects::tokens::TokenRecord;
 
 use crate::command::Command;
 
-pub use certus_subjects::format::Malformed;
-pub(crate) use certus_subjects::format::{Document, Persist, Reader, Writer};
+pub use certus_subjects::format::{Document, Malformed};
+pub(crate) use certus_subjects::format::{Persist, Reader, Writer};
 
 /// A command that is stored with its requester's IP address.
 #[derive(Persist)]

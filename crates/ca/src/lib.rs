@@ -27,9 +27,9 @@ pub use certus_subjects::apps::{
     service_cert_of_order, service_certs, service_certs_called, service_certs_meant_by, service_lifetime,
     service_successor, workload_rules,
 };
+pub use certus_subjects::archive;
 pub use certus_subjects::audit::{
-    AuditRecord, Event, LifeCycleEvent, ServiceEvent, after_audit_record, audit_end, audit_hash,
-    audit_records_before, before_last, list_audit,
+    AuditRecord, Event, LifeCycleEvent, ServiceEvent, after_audit_record, audit_end, audit_hash, list_audit,
 };
 pub use certus_subjects::blocks::{
     Absence, AddressClaims, Block, BlockTarget, NameSource, addresses, block, blocks_on, claims_with_address,

@@ -180,7 +180,7 @@ impl Api {
     /// ```no_run
     /// # use certus_wire::v1;
     /// # async fn f(api: certus_client::api::Api) -> Result<(), certus_client::api::ApiError> {
-    /// let status = api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await?;
+    /// let status = api.cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await?;
     /// # Ok(())
     /// # }
     /// ```

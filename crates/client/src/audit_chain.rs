@@ -12,6 +12,26 @@ pub struct Chain {
     /// Its hash; empty before the first entry.
     hash: Vec<u8>,
     broken: Option<Broken>,
+    absent: Option<Absent>,
+}
+
+/// Entries in files of the archive that the manager lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Absent {
+    /// How many they are.
+    pub count: u64,
+    /// The number of the last.
+    pub last: u64,
+}
+
+impl fmt::Display for Absent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Absent { count, last } = self;
+        write!(
+            f,
+            "not read: {count} entries up to number {last}, in files of the archive that this manager lacks"
+        )
+    }
 }
 
 /// The first entry that is missing or was modified.
@@ -44,6 +64,11 @@ impl Chain {
         self.broken
     }
 
+    /// Returns the entries so far that could not be checked.
+    pub fn absent(&self) -> Option<Absent> {
+        self.absent
+    }
+
     /// Checks the next page of a listing, which answers `request`.
     pub fn check(&mut self, request: &v1::ListAuditRequest, page: &v1::AuditList) {
         if request.last > 0 {
@@ -51,6 +76,11 @@ impl Chain {
         }
         if request.since.is_some() {
             self.number = page.skipped;
+        }
+        if page.absent_through > self.number {
+            let count = self.absent.map_or(0, |absent| absent.count) + page.absent_through - self.number;
+            self.absent = Some(Absent { count, last: page.absent_through });
+            (self.number, self.hash) = (page.absent_through, Vec::new());
         }
         page.entries.iter().for_each(|entry| self.check_entry(entry));
         if page.next.is_empty() {
@@ -126,6 +156,14 @@ mod tests {
             chain.check(&request, &v1::AuditList { skipped: 3, ..listed(numbers, 5) });
             assert_eq!(chain.broken.map(|broken| broken.number), missing);
         }
+    }
+
+    #[test]
+    fn entries_in_absent_files_are_counted_and_break_nothing() {
+        let (mut chain, request) = (Chain::default(), v1::ListAuditRequest::default());
+        chain.check(&request, &v1::AuditList { absent_through: 2, next: vec![3], ..listed(&[3], 9) });
+        chain.check(&request, &v1::AuditList { absent_through: 7, ..listed(&[8, 9], 9) });
+        assert_eq!((chain.broken, chain.absent), (None, Some(Absent { count: 6, last: 7 })));
     }
 
     #[test]

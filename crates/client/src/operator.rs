@@ -149,7 +149,16 @@ impl ManagerClient {
 
     /// Returns the status of the cluster.
     pub async fn status(&self) -> CallResult<v1::ClusterStatus> {
-        self.explain_result(self.api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await)
+        self.explain_result(
+            self.api.cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await,
+        )
+    }
+
+    /// Returns the programs and workloads whose workers are not connected.
+    pub async fn programs_away(&self) -> CallResult<Option<v1::Names>> {
+        let request = v1::StatusRequest { with_programs_away: true };
+        let status = self.explain_result(self.api.cluster(async |mut c| c.status(request).await).await)?;
+        Ok(status.outstanding.and_then(|outstanding| outstanding.programs_away))
     }
 
     /// Returns the name of the cluster.
@@ -433,6 +442,11 @@ impl ManagerClient {
     /// Returns one page of the cluster's audit log.
     pub async fn audit(&self, request: v1::ListAuditRequest) -> CallResult<v1::AuditList> {
         self.explain_result(self.api.cluster(async |mut c| c.list_audit(request).await).await)
+    }
+
+    /// Searches the next files of the archive for certificates.
+    pub async fn search_archive(&self, request: v1::SearchArchiveRequest) -> CallResult<v1::ArchivedCerts> {
+        self.explain_result(self.api.cluster(async |mut c| c.search_archive(request).await).await)
     }
 
     /// Converts the result of a change. If its outcome is unknown, the hint says how to check it.

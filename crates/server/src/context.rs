@@ -108,6 +108,7 @@ pub(crate) struct ManagerContext {
     pub(crate) distrusted: Arc<Distrusted>,
 
     pub(crate) publisher: Arc<Publisher>,
+    pub(crate) expiries: crate::expiries::Expiries,
     pub(crate) rate: RateLimit,
     pub(crate) rejections: RejectionLog,
     pub(crate) approval_queue: ApprovalQueue,

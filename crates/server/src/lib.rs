@@ -15,11 +15,13 @@ mod admit;
 pub mod api;
 mod approvals;
 mod effects;
+mod expiries;
 
 // The port for external clients: ACME, CRLs and OCSP.
 mod public_port;
 
 // Operations on the cluster.
+mod archive;
 pub mod backup;
 pub mod managers;
 mod root;

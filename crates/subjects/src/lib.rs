@@ -14,6 +14,7 @@ pub mod tables;
 
 // The subjects.
 pub mod apps;
+pub mod archive;
 pub mod blocks;
 pub mod checklist;
 pub mod history;
@@ -31,6 +32,7 @@ pub mod tokens;
 pub fn declared_rows() -> impl Iterator<Item = tables::Declared> {
     let subjects = [
         apps::DECLARED,
+        archive::DECLARED,
         audit::DECLARED,
         blocks::DECLARED,
         checklist::DECLARED,

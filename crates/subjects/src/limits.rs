@@ -143,3 +143,18 @@ pub const REPORTS_PER_WORKER: usize = 3;
 
 /// The number of revocations and distrusted issuers in one report: as many revocations as a worker sends at once.
 pub const REPORTED_AT_ONCE: usize = 200;
+
+/// A refusal does not advance the cluster's time. So the next leader's audit records can be earlier, by the difference of their clocks.
+pub(crate) const AUDIT_DISORDER_MAX: Lifetime = Lifetime::from_secs(60);
+
+/// The shortest time until records are archived: the status reports expired certificates that long, and CRLs list them for less.
+pub const ARCHIVE_AFTER_MIN: Lifetime = Lifetime::from_days(7);
+
+/// How often the archive's cutoff advances.
+pub(crate) const CUTOFF_INTERVAL: Lifetime = Lifetime::from_days(1);
+
+/// How far it advances at most. A clock that jumps ahead must not archive valid certificates, which nobody could then revoke.
+pub(crate) const CUTOFF_STEP_MAX: Lifetime = Lifetime::from_days(2);
+
+/// A segment of the archive ends with the record that exceeds this size. It fits into one message, and delays the log little.
+pub(crate) const SEGMENT_BYTES: usize = 1 << 20;

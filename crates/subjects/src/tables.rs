@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::marker::PhantomData;
 use std::ops::Bound;
 
-use certus_pki::{CertId, Serial, Sha256, UnixTime};
+use certus_pki::{CertId, Serial, SerialPart, Sha256, UnixTime};
 
 use crate::format::Document;
 use crate::limits::CHUNK;
@@ -96,6 +96,28 @@ impl<K, V> Rows<K, V> {
             from,
             value: PhantomData,
         }
+    }
+}
+
+impl<V> Rows<CertId, V> {
+    /// Returns the rows of an issuer whose serial matches `part`. Only its first digits narrow the search: four of them
+    /// select one in 65,536.
+    pub(crate) fn like(
+        &self,
+        view: &dyn View,
+        issuer: &Sha256,
+        part: &SerialPart,
+    ) -> impl Iterator<Item = Result<Row<V>, StoreError>> {
+        let digits = &part.begins;
+        // Serials are written without leading zeros, so any length can match.
+        let spans =
+            (digits.len().next_multiple_of(2)..=2 * Serial::BYTES_MAX).step_by(2).filter_map(move |width| {
+                let edges = [format!("{digits:0<width$}"), format!("{digits:f<width$}")];
+                let [from, to] = edges.map(|edge| edge.parse::<Serial>().ok());
+                Some(self.under(issuer).since(from?).before(Nul(to?)))
+            });
+        let is_other = |row: &Row<V>| row.cert().is_ok_and(|cert| !part.is_of(&cert.serial));
+        spans.flat_map(move |span| span.keys(view)).filter(move |row| !row.as_ref().is_ok_and(is_other))
     }
 }
 

@@ -184,6 +184,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/ListBlocks",
     "/certus.v1.Cluster/ListServices",
     "/certus.v1.Cluster/Drain",
+    "/certus.v1.Cluster/SearchArchive",
     "/certus.v1.Quorum/Replicate",
     "/certus.v1.Quorum/Snapshot",
     "/certus.v1.Quorum/Propose",
@@ -204,6 +205,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Quorum/Stopping",
     "/certus.v1.Quorum/FollowDirectory",
     "/certus.v1.Quorum/DrainHere",
+    "/certus.v1.Quorum/ReadSegment",
 ];
 
 #[cfg(test)]

@@ -584,7 +584,11 @@ pub struct Managers {
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StatusRequest {}
+pub struct StatusRequest {
+    /// Fills `Outstanding.programs_away`, which reads every certificate of the workers that are not connected.
+    #[prost(bool, tag = "1")]
+    pub with_programs_away: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClusterStatus {
     #[prost(string, tag = "1")]
@@ -720,6 +724,9 @@ pub struct Policy {
     /// manager of an older version answers without it.
     #[prost(string, optional, tag = "3")]
     pub public_url: ::core::option::Option<::prost::alloc::string::String>,
+    /// The age at which records move to the archive; missing if they stay. `SetPolicy` ignores it.
+    #[prost(uint32, optional, tag = "4")]
+    pub archive_after_secs: ::core::option::Option<u32>,
 }
 /// The lifetimes of new certificates, and the key type of new issuers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -770,6 +777,9 @@ pub struct SetSettingsRequest {
     /// See `Policy`.
     #[prost(string, optional, tag = "9")]
     pub public_url: ::core::option::Option<::prost::alloc::string::String>,
+    /// See `Policy`; zero for never.
+    #[prost(uint32, optional, tag = "10")]
+    pub archive_after_secs: ::core::option::Option<u32>,
 }
 /// A change of a token's terms. Missing or empty fields keep their values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -826,7 +836,7 @@ pub struct Outstanding {
     /// The workers whose programs have not loaded the CRL of a new issuer or root. That CA waits for them.
     #[prost(message, optional, tag = "40")]
     pub lists_awaited: ::core::option::Option<Names>,
-    /// The programs of workers that are not connected. They get no CRL of a new issuer or root.
+    /// The programs of workers that are not connected. They get no CRL of a new issuer or root. Only on request.
     #[prost(message, optional, tag = "41")]
     pub programs_away: ::core::option::Option<Names>,
     /// The adopted CAs without their keys whose list is missing, lacks a revocation, or expires soon.
@@ -1413,6 +1423,45 @@ pub struct AuditList {
     /// The number of records that `since` has skipped.
     #[prost(uint64, tag = "5")]
     pub skipped: u64,
+    /// The last number before `entries` that is in a file of the archive which this manager lacks; zero if none was left out.
+    #[prost(uint64, tag = "6")]
+    pub absent_through: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SearchArchiveRequest {
+    /// A name, or a serial in full or in part; empty for all certificates.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `next` of the previous reply; zero at first.
+    #[prost(uint64, tag = "2")]
+    pub after: u64,
+    /// Omits the certificates themselves, but not their records.
+    #[prost(bool, tag = "3")]
+    pub without_der: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ArchivedCerts {
+    #[prost(message, repeated, tag = "1")]
+    pub certs: ::prost::alloc::vec::Vec<Cert>,
+    #[prost(message, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<ServiceCert>,
+    /// Missing after the last file.
+    #[prost(uint64, optional, tag = "3")]
+    pub next: ::core::option::Option<u64>,
+    /// The number of certificates in the files that this manager lacks.
+    #[prost(uint64, tag = "4")]
+    pub absent: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadSegmentRequest {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadSegmentReply {
+    /// Missing if the manager lacks the file.
+    #[prost(bytes = "vec", optional, tag = "1")]
+    pub encoded: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
 /// An audit record; records are in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4778,6 +4827,13 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::DrainReply> {
             self.0.unary("/certus.v1.Cluster/Drain", request.into_request())
         }
+        /// Finds certificates in this manager's copy of the archive.
+        pub fn search_archive(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SearchArchiveRequest>,
+        ) -> rpc::Reply<'_, super::ArchivedCerts> {
+            self.0.unary("/certus.v1.Cluster/SearchArchive", request.into_request())
+        }
     }
 }
 pub mod cluster_server {
@@ -5023,6 +5079,11 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::DrainRequest>,
         ) -> Result<tonic::Response<super::DrainReply>, tonic::Status>;
+        /// Finds certificates in this manager's copy of the archive.
+        async fn search_archive(
+            &self,
+            request: tonic::Request<super::SearchArchiveRequest>,
+        ) -> Result<tonic::Response<super::ArchivedCerts>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct ClusterServer {
@@ -5257,6 +5318,12 @@ pub mod cluster_server {
                 "/certus.v1.Cluster/Drain" => {
                     call.unary(service, |service, request| service.drain(request))
                 }
+                "/certus.v1.Cluster/SearchArchive" => {
+                    call.unary(
+                        service,
+                        |service, request| service.search_archive(request),
+                    )
+                }
                 _ => call.unimplemented(),
             }
         }
@@ -5441,6 +5508,13 @@ pub mod quorum_client {
         ) -> rpc::Reply<'_, super::DrainReply> {
             self.0.unary("/certus.v1.Quorum/DrainHere", request.into_request())
         }
+        /// Returns a file of the archive.
+        pub fn read_segment(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadSegmentRequest>,
+        ) -> rpc::Reply<'_, super::ReadSegmentReply> {
+            self.0.unary("/certus.v1.Quorum/ReadSegment", request.into_request())
+        }
     }
 }
 pub mod quorum_server {
@@ -5556,6 +5630,11 @@ pub mod quorum_server {
             &self,
             request: tonic::Request<super::DrainRequest>,
         ) -> Result<tonic::Response<super::DrainReply>, tonic::Status>;
+        /// Returns a file of the archive.
+        async fn read_segment(
+            &self,
+            request: tonic::Request<super::ReadSegmentRequest>,
+        ) -> Result<tonic::Response<super::ReadSegmentReply>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct QuorumServer {
@@ -5663,6 +5742,9 @@ pub mod quorum_server {
                 }
                 "/certus.v1.Quorum/DrainHere" => {
                     call.unary(service, |service, request| service.drain_here(request))
+                }
+                "/certus.v1.Quorum/ReadSegment" => {
+                    call.unary(service, |service, request| service.read_segment(request))
                 }
                 _ => call.unimplemented(),
             }

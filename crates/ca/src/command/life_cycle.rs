@@ -7,6 +7,7 @@ use certus_pki::{
     UnixTime,
 };
 use certus_subjects::apps::AccountId;
+use certus_subjects::archive::ArchiveStep;
 use certus_subjects::blocks::{Absence, AddressClaims, BlockTarget, NameSource};
 use certus_subjects::format::Persist;
 use certus_subjects::journal::{JournalEntry, Receipt, Witness};
@@ -326,6 +327,8 @@ pub enum LifeCycleCommand {
         /// The manager to which the worker has presented the certificate.
         by: SpiffeId,
     } = 120,
+    /// Takes a step of the archive. By a manager.
+    Archive { step: ArchiveStep, by: SpiffeId } = 123,
     /// Marks a task of the checklist as done. By an admin.
     EndStep {
         name: String,

@@ -10,7 +10,7 @@ use certus_subjects::roots::{self, ROOT_PLACES};
 use certus_subjects::store::{StoreError, View};
 use certus_subjects::suspensions::Suspendable;
 use certus_subjects::tokens::{self, readmit};
-use certus_subjects::{checklist, issuers, rules, settings};
+use certus_subjects::{archive, checklist, issuers, rules, settings};
 
 use super::feature;
 use crate::command::life_cycle::LifeCycleCommand;
@@ -39,6 +39,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::ConfirmRenewal { node, cert, .. } => {
             return confirm_renewal(change_set, node, cert, by);
         }
+        LifeCycleCommand::Archive { step, .. } => return archive::step(change_set, *step, by),
         LifeCycleCommand::RetireIssuer { issuer, .. } => issuers::retire(change_set, issuer)?,
         LifeCycleCommand::DisownIssuer { issuer, .. } => issuers::disown(change_set, issuer, by)?,
         LifeCycleCommand::ReportCompromise { node, salt, cert, .. } => {
@@ -221,6 +222,10 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
             LifeCycleEvent::IncidentsConfirmed { kind, incidents, unchanged_since }
         }
         Command::ConfirmRenewal { cert, .. } => return Ok(Event::Renewed { from: cert, cert: None }),
+        // Only its refusal is audited.
+        Command::Archive { .. } => {
+            LifeCycleEvent::CallRefused { call: "Archive".to_owned(), why: String::new() }
+        }
         Command::Forget { node, .. } => LifeCycleEvent::Forgotten { node },
         Command::SetTerms { token, terms, names, .. } => LifeCycleEvent::TermsChanged { token, terms, names },
         Command::SetTermsAndRanges { token, terms, names, ranges, .. } => {

@@ -313,12 +313,6 @@ fn every_change_has_an_audit_record() {
         assert_eq!(pair[1].previous, certus_pki::Sha256::of(&encode_audit(&pair[0])));
         assert_eq!(pair[1].number, pair[0].number + 1);
     }
-    let begin = certus_subjects::audit::before_last(&world.store, 2).unwrap();
-    assert_eq!(
-        certus_subjects::audit::list_audit(&world.store, begin.as_ref(), 100).unwrap().items,
-        page.items[before + 2..]
-    );
-    assert_eq!(certus_subjects::audit::before_last(&world.store, 99).unwrap(), None);
     let state = nodes::node(&world.store, &node.identity).unwrap().unwrap().state;
     assert!(matches!(state, NodeState::Revoked { at, .. } if at == UnixTime::from_secs(START.secs())));
 }

@@ -3,6 +3,7 @@
 
 mod address;
 mod adoption;
+mod archive;
 mod checklist;
 mod company;
 mod examples;

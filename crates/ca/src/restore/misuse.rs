@@ -11,7 +11,7 @@ use certus_subjects::blocks::{self, Block, BlockTarget};
 use certus_subjects::decision::{Abort, ChangeSet};
 use certus_subjects::history::{Enrolment, History, PastChange, Tenure, Topic};
 use certus_subjects::store::{StoreError, View};
-use certus_subjects::{journal, managers, nodes};
+use certus_subjects::{archive, journal, managers, nodes};
 
 use crate::incidents;
 
@@ -75,6 +75,10 @@ fn has_exceeded(
     let (view, now, limit) = (change_set.view, change_set.at, left.max(Grant::Read));
     if History::of(view)?.tenures(operator)?.iter().all(|tenure| tenure.acted_at < Some(*period.start())) {
         return Ok(false);
+    }
+    // She has acted, and the store may no longer say when.
+    if archive::audit_records_before(view, *period.start())? < archive::progress(view)?.audit_through {
+        return Ok(true);
     }
     // The operator's last grant in the audit log, and the grants that she has used; `None` is the grant before any change.
     let (mut grant, mut acted_with, mut is_replaced) = (None, BTreeSet::new(), false);

@@ -57,7 +57,7 @@ impl Store for Watched<'_> {
 pub(super) fn traces_compromise(command: &Command) -> bool {
     let Command::LifeCycle(command) = command else { return false };
     match command {
-        LifeCycleCommand::ReportOperator { .. } => true,
+        LifeCycleCommand::ReportOperator { .. } | LifeCycleCommand::Archive { .. } => true,
         LifeCycleCommand::ConfirmKept { revocations, .. }
         | LifeCycleCommand::ConfirmKeptWithSalt { revocations, .. } => !revocations.is_empty(),
         LifeCycleCommand::RecoverWithdrawal { entry, .. } => !matches!(

@@ -4,11 +4,12 @@ mod adopted;
 mod leftovers;
 mod roots;
 mod withdrawals;
+mod written;
 
 use std::collections::BTreeSet;
 
 use certus_pki::{Role, SpiffeId, TokenId, UnixTime};
-use certus_subjects::apps::{self, ACCOUNTS, SERVICE_CERTS, SUSPENDED_ACCOUNTS, WORKLOAD_RULES};
+use certus_subjects::apps::{self, ACCOUNTS, SUSPENDED_ACCOUNTS, WORKLOAD_RULES};
 use certus_subjects::audit::AuditRecord;
 use certus_subjects::checklist::{self, Task};
 use certus_subjects::decision::{Refusal, separate_refusal};
@@ -18,8 +19,8 @@ use certus_subjects::issuers::{
 };
 use certus_subjects::journal;
 use certus_subjects::managers::MANAGERS;
-use certus_subjects::nodes::{self, CERTS, Holder, HolderKind, NODES, REVOKED};
-use certus_subjects::roots::{ADOPTED_CA, ADOPTED_CERTS, ROOT_ROTATION, ROOT_SIGNATURES, ROOTS};
+use certus_subjects::nodes::{self, Holder, HolderKind, NODES, REVOKED};
+use certus_subjects::roots::{ADOPTED_CA, ROOT_ROTATION, ROOT_SIGNATURES, ROOTS};
 use certus_subjects::rules::{self, ADMISSION_RULES, AdmissionRule};
 use certus_subjects::store::{StoreError, View};
 use certus_subjects::suspensions::{self, Credential, Permit, Suspendable};
@@ -81,16 +82,14 @@ impl Comparison<'_> {
             || after.has_written(ROOT_ROTATION.span())
             || after.has_written(ROOT_SIGNATURES.span())
             || after.has_written(ADOPTED_CA.span());
-        let concerns_accounts = concerns_all
-            || !suspects.operators.is_empty()
-            || suspects.confirmed.is_some()
+        let concerns_any = concerns_all || !suspects.operators.is_empty() || suspects.confirmed.is_some();
+        let concerns_accounts = concerns_any
             || after.has_written(SERVICE_TOKENS.span())
             || after.has_written(ACCOUNTS.span())
             || after.has_written(SUSPENDED_ACCOUNTS.span())
             || after.has_written(WORKLOAD_RULES.span())
             || after.has_written(ADMISSION_RULES.span());
-        // A revocation reads only what it changes.
-        let holders = match concerns_accounts || directed.is_some() {
+        let holders = match concerns_any || directed.is_some() {
             true => nodes::holders(self.before, self.now)?,
             false => self.written_holders()?,
         };
@@ -160,26 +159,6 @@ impl Comparison<'_> {
         };
         let before = of(self.before)?;
         Ok(of(self.after)?.into_iter().filter(|admin| !before.contains(admin)).collect())
-    }
-
-    /// Returns the certificate owners whose rows the commands have written, in their state before the commands.
-    fn written_holders(&self) -> Result<Vec<Holder>, StoreError> {
-        let mut nodes: BTreeSet<SpiffeId> =
-            self.written(NODES)?.into_iter().map(|node| node.identity).collect();
-        nodes.extend(self.written(CERTS)?.into_iter().map(|cert| cert.node));
-        nodes.extend(self.confirmed_admins()?);
-        let mut holders = Vec::new();
-        for node in nodes {
-            holders.extend(nodes::node_holder(self.before, &node)?);
-        }
-        for cert in self.written(SERVICE_CERTS)? {
-            holders.extend(apps::service_cert(self.before, &cert.cert)?.map(Holder::Service));
-        }
-        for cert in self.written(ADOPTED_CERTS)? {
-            holders
-                .extend(certus_subjects::roots::adopted_cert(self.before, &cert.cert)?.map(Holder::Adopted));
-        }
-        Ok(holders)
     }
 
     fn holders(

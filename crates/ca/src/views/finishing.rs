@@ -8,7 +8,7 @@ use certus_subjects::nodes::Holder;
 use certus_subjects::roots::{self, FOLLOWED_ROOTS};
 use certus_subjects::store::{StoreError, View};
 
-use super::standing::{Acceptance, Notice, Standings};
+use super::standing::{Acceptance, Standings};
 
 /// What the connected workers report about the certificates of their applications and workloads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,11 +74,13 @@ fn outdated(view: &dyn View, now: UnixTime) -> Result<Vec<Outdated>, StoreError>
     let standings = Standings::read(view, now)?;
     let signing = roots::signing_root(view)?.map(|root| root.key_id());
     let mut found = Vec::new();
-    for cert in apps::live_service_certs(view, now)? {
-        let standing = standings.of(&Holder::Service(cert.clone()))?;
-        if standing.needs_former_root
-            && standing.acceptance == Acceptance::Accepted
-            && standing.notice != Notice::State
+    for cert in apps::each_live_service_cert(view, now)? {
+        let cert = cert?;
+        let chain = standings.chain_of(&cert)?;
+        // A manager replaces the certificate of its port by itself.
+        if chain.needs_former_root
+            && chain.acceptance == Acceptance::Accepted
+            && !matches!(cert.holder, ServiceHolder::Manager(_))
         {
             let row = cert.holder.parent().map(|worker| FOLLOWED_ROOTS.at(worker));
             let followed = row.map(|row| row.get(view)).transpose()?.flatten();
@@ -88,5 +90,6 @@ fn outdated(view: &dyn View, now: UnixTime) -> Result<Vec<Outdated>, StoreError>
             });
         }
     }
+    found.sort_by_key(|one| one.cert.not_after);
     Ok(found)
 }

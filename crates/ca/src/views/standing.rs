@@ -77,6 +77,14 @@ pub enum Notice {
     None,
 }
 
+/// The part of an application's [`Standing`] that depends on its chain alone.
+pub(super) struct Chain {
+    pub(super) acceptance: Acceptance,
+    /// True if a renewal would give a chain to another root.
+    is_replaced: bool,
+    pub(super) needs_former_root: bool,
+}
+
 /// The rows that the standings of all certificate owners depend on.
 pub struct Standings<'a> {
     view: &'a dyn View,
@@ -265,9 +273,8 @@ impl<'a> Standings<'a> {
         })
     }
 
-    /// Returns the standing of an application's certificate. An application presents the chain that it got with its
-    /// certificate.
-    fn of_service(&self, cert: &ServiceCert, notice: Notice) -> Result<Standing, StoreError> {
+    /// Judges the chain that an application got with its certificate, and still presents.
+    pub(super) fn chain_of(&self, cert: &ServiceCert) -> Result<Chain, StoreError> {
         let (issuer, issuer_root) = self.issuer(&cert.cert.issuer);
         let mut has_root = true;
         let mut is_replaced = false;
@@ -300,6 +307,13 @@ impl<'a> Standings<'a> {
             has_root = !needs_former_root || is_trusted;
         }
         let acceptance = self.acceptance(cert.revoked, cert.not_after, issuer.is_trusted() && has_root);
+        Ok(Chain { acceptance, is_replaced, needs_former_root })
+    }
+
+    /// Returns the standing of an application's certificate.
+    fn of_service(&self, cert: &ServiceCert, notice: Notice) -> Result<Standing, StoreError> {
+        let Chain { acceptance, is_replaced, needs_former_root } = self.chain_of(cert)?;
+        let issuer = self.issuer(&cert.cert.issuer).0;
         let may_renew = match &cert.holder {
             ServiceHolder::Account { account, .. } => {
                 suspensions::permits(self.view, Credential::Account(*account), self.now)? == Permit::Open

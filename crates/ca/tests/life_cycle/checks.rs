@@ -6,9 +6,8 @@ use certus_ca::{
     Acceptance, Command, Credential, Effects, IssuerState, JoinRequest, Outcome, Permit, Standings, Subject,
     Usage,
 };
-use certus_pki::{Bundle, CertId, Certificate, Feature, Lifetime, Purpose, Role, verify_peer};
-use certus_subjects::cluster::{FEATURES, FeaturesInUse};
-use certus_subjects::format::Document;
+use certus_pki::{Bundle, CertId, Certificate, Lifetime, Purpose, Role, verify_peer};
+use certus_subjects::apps::INDEXED;
 use certus_subjects::store::View;
 use certus_subjects::tables::{Overlay, Write};
 
@@ -35,13 +34,10 @@ impl World {
         self.credentials.keys().try_for_each(|name| self.check_credential(name))
     }
 
-    /// Checks that the status is the same without the feature `safe-defaults`, when it reads every certificate.
+    /// Checks that the status is the same without the indexes, when it reads every certificate.
     fn check_indexes(&self) -> Checked {
-        let mut names = certus_ca::features(&self.store).unwrap();
-        names.retain(|name| name != Feature::SafeDefaults.name());
-        let (key, value) = (FEATURES.key.to_vec(), FeaturesInUse { names }.encode());
         let mut unindexed = Overlay::new(&self.store);
-        unindexed.write(vec![Write::Put { table: FEATURES.table, key, value }]);
+        unindexed.write(vec![Write::Delete { table: INDEXED.table, key: INDEXED.key.to_vec() }]);
         let status = |view: &dyn View| certus_ca::outstanding(view, &Usage::default(), self.now()).unwrap();
         let (indexed, expected) = (status(&self.store), status(&unindexed));
         ensure!(indexed == expected, "the indexes give {indexed:?}, and the records {expected:?}");

@@ -186,9 +186,9 @@ pub(crate) fn command_row(command: &Command) -> Place {
             LifeCycleCommand::SetTermsAndRanges { .. } => {
                 Place::Absent("it is `SetTerms` with IP ranges, and has tests of its own")
             }
-            LifeCycleCommand::ShareIssuerKey { .. } | LifeCycleCommand::DistrustIssuer { .. } => {
-                Place::Absent("it has tests of its own")
-            }
+            LifeCycleCommand::Archive { .. }
+            | LifeCycleCommand::ShareIssuerKey { .. }
+            | LifeCycleCommand::DistrustIssuer { .. } => Place::Absent("it has tests of its own"),
             LifeCycleCommand::RecordNameSource { .. } => {
                 Place::Absent("it only logs people out, and has tests of its own")
             }

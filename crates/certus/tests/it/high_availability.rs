@@ -3,6 +3,7 @@
 //! The managers run the binary. Their clients are library clients in this process, the command line and a worker.
 
 mod approval;
+mod archive;
 mod corruption;
 mod crash;
 mod diagnostics;

@@ -100,7 +100,8 @@ impl ManagerReplies {
             let api = query.api(answering, true, system_clock());
             let replied = match is_operator {
                 true => {
-                    let replied = api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
+                    let replied =
+                        api.cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await;
                     replied.map_err(Diagnostic::from)
                 }
                 false => {

@@ -65,6 +65,8 @@ Examples:
       what a file-based CA issued
   certus cert list --services --expiring 7d
       application certificates, with the accounts of ACME clients
+  certus cert list --archived web-1
+      its certificates that expired long ago
   certus cert list --unknown
       after a restore; to reject one of them, run `certus cert revoke SERIAL`
 
@@ -94,7 +96,7 @@ pub struct List {
     /// Only certificates signed by this intermediate CA: a manager's id, or a prefix of the CA's key hash
     #[arg(long, value_name = "ISSUER")]
     pub issuer: Option<String>,
-    /// Include revoked and expired certificates, and those that nodes have replaced
+    /// Include revoked, replaced and expired certificates, until they move to the archive
     #[arg(long)]
     pub all: bool,
     /// Sort by time of expiry, by time of issue (newest first), or by node [default: node where --node,
@@ -122,6 +124,11 @@ pub struct List {
     #[arg(long, value_name = "WHO", value_parser = certus_client::view::selection::HELD_BY,
         conflicts_with_all = ["node", "role", "issuer", "sort", "unknown", "adopted"])]
     pub held_by: Option<String>,
+    /// Search the archive, which has the certificates that expired long ago; without a value, list them all
+    #[arg(long, value_name = "NAME|SERIAL", num_args = 0..=1, default_missing_value = "",
+        conflicts_with_all = ["node", "role", "prefix", "expiring", "expiring_after", "revoked", "issuer", "all", "sort",
+        "limit", "after", "unknown", "adopted", "services", "held_by"])]
+    pub archived: Option<String>,
 }
 
 /// The order of a list of certificates.

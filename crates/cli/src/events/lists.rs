@@ -29,8 +29,9 @@ pub async fn wait_for_issuers(context: &Context, managers: &ManagerClient, befor
     let has_new = |status: &v1::ClusterStatus| status.issuers.iter().any(|issuer| !before.contains(issuer));
     let status =
         wait(context, managers, WAIT_MAX, |status| has_new(status) && awaited(status).is_some()).await;
-    let outstanding = status.filter(has_new).and_then(|status| status.outstanding);
-    if let Some(programs) = outstanding.and_then(|outstanding| listed(&outstanding.programs_away?)) {
+    if status.as_ref().is_some_and(has_new)
+        && let Some(programs) = managers.programs_away().await.ok().flatten().as_ref().and_then(listed)
+    {
         context.terminal.note(&format!(
             "if these applications check CRLs, they refuse certificates of the new intermediate CAs until their workers reconnect: {programs}"
         ));

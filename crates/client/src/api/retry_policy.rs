@@ -107,6 +107,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/ListBlocks", Repeat::Read),
     ("/certus.v1.Cluster/ListServices", Repeat::Read),
     ("/certus.v1.Cluster/Drain", Repeat::Freely),
+    ("/certus.v1.Cluster/SearchArchive", Repeat::Read),
     // Managers call each other over their own channels (`manager_channel`).
     ("/certus.v1.Quorum/Replicate", Repeat::Never),
     ("/certus.v1.Quorum/Snapshot", Repeat::Never),
@@ -128,6 +129,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Quorum/Stopping", Repeat::Never),
     ("/certus.v1.Quorum/FollowDirectory", Repeat::Never),
     ("/certus.v1.Quorum/DrainHere", Repeat::Never),
+    ("/certus.v1.Quorum/ReadSegment", Repeat::Never),
 ];
 
 /// Returns what to do if `call` gets no answer.

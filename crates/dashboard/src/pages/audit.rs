@@ -25,7 +25,7 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
     let mut unread = visit.parsed::<u64>(AFTER)?.map_or(newest, |after| after.saturating_sub(1).min(newest));
     let first = unread;
     let mut table = Table::new("", &["Number", "At", "Event", "By", "From", "About"], "No entry matches.");
-    let mut broken = None;
+    let (mut broken, mut absent) = (None, None);
     let (rows_max, calls_max) = visit.limits();
     for call in 0..calls_max {
         if unread == 0 || table.rows.len() >= rows_max {
@@ -39,6 +39,7 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
         let mut chain = Chain::after(before);
         chain.check(&request, &page);
         broken = broken.or(chain.broken());
+        absent = absent.or(chain.absent());
         let entries = page.entries.iter().rev().filter(|entry| entry.number <= unread);
         table.rows.extend(entries.filter(is_wanted).map(|entry| row(visit, entry)));
         unread = before;
@@ -53,6 +54,7 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
         Some(broken) => {
             blocks.push(Block::Messages("", vec![Message::new("broken", Tone::Bad, &broken.to_string())]))
         }
+        None if let Some(absent) = absent => table.note = absent.to_string(),
         None if first > unread => {
             table.note = format!("The hash chain of entries {} to {first} is intact.", unread + 1)
         }

@@ -34,6 +34,8 @@ pub const TOKEN_TTL: Lifetime = Lifetime::from_hours(24);
 /// How long after its expiry a worker's certificate can still be renewed: longer than a holiday. The window is
 /// what a forgotten disk with an old key is worth.
 pub const RECOVER_WITHIN: Lifetime = Lifetime::from_days(30);
+/// The age at which a new cluster archives audit records and expired certificates.
+pub const ARCHIVE_AFTER: Lifetime = Lifetime::from_days(30);
 /// How long an operator has to approve a request.
 pub const APPROVAL_WITHIN: Lifetime = Lifetime::from_minutes(10);
 /// Longer than the rollout of a fleet. A stolen token must expire.
@@ -267,6 +269,7 @@ table! {
     "notBefore of a `podCertificate` back-dated by", POD_BACKDATE, "fixed", "Kubernetes refuses a certificate that is back-dated by five minutes";
     "join token lifetime", TOKEN_TTL, "`token create --lifetime`", "a join token is usually used on the day of its creation";
     "renewal after a worker's expiry", RECOVER_WITHIN, "`cluster set --recover-within`", "longer than a holiday; but a key on a discarded disk also stays usable this long";
+    "archiving of audit entries and expired certificates", ARCHIVE_AFTER, "`cluster set --archive-after`", "the archive stays searchable, and the database keeps one month; never in a cluster from 0.1.0";
     "join rule: certificate lifetime of a worker or pod", RULE_WORKER_LIFETIME, "`admit add --lifetime`", "it renews only with a fresh JWT, and outlasts 8 hours without managers";
     "join rule: certificate lifetime of a person", RULE_PERSON_LIFETIME, "`admit add --lifetime`", "one login for a working day";
     "join rule: certificate lifetime of another client, such as a CI job", RULE_PROGRAM_LIFETIME, "`admit add --lifetime`", "most CI jobs are shorter";

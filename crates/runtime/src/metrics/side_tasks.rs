@@ -28,6 +28,8 @@ pub enum SideTask {
     Webhook,
     /// The latest reload of the configuration.
     Reload,
+    /// A manager's copy of the archive.
+    Archive,
 }
 
 impl SideTask {
@@ -38,6 +40,7 @@ impl SideTask {
             SideTask::AuditLog => "audit_log",
             SideTask::Webhook => "webhook",
             SideTask::Reload => "reload",
+            SideTask::Archive => "archive",
         };
         TaskLabel { task }
     }

@@ -10,11 +10,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use certus_ca::{Command, Genesis, Refusal, Reply, Settings};
+use certus_ca::archive::ArchiveStep;
+use certus_ca::{Command, Genesis, LifeCycleCommand, Refusal, Reply, Settings};
 use certus_client::files::{KeyLock, NewCredentials, NodeDir};
 use certus_hsm::{CaKey, KeyPlace};
 use certus_os::files::FileError;
-use certus_pki::defaults::ROOT_LIFETIME;
+use certus_pki::defaults::{ARCHIVE_AFTER, ROOT_LIFETIME};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::issue::IssueError;
 use certus_pki::key::{KeyError, Passphrase};
@@ -328,6 +329,8 @@ impl NewCluster {
             let (feature, by) = (feature.name().to_owned(), self.manager.plan.identity.clone());
             state.propose(&Command::UseFeature { feature, members: Vec::new(), by }).await?;
         }
+        let (step, by) = (ArchiveStep::Begin(ARCHIVE_AFTER), self.manager.plan.identity.clone());
+        state.propose(&LifeCycleCommand::Archive { step, by }.into()).await?;
         if options.url.is_some() {
             let url = options.url.clone();
             let by = self.operator.plan.identity.clone();

@@ -6,35 +6,40 @@ use certus_ca::store::{StoreError, View};
 use certus_ca::{
     AuditRecord, AuthorizationOutcome, Event, LifeCycleEvent, ServiceEvent, ServiceHolder, Setting, TokenName,
 };
-use certus_pki::{CertId, Directive, Grant, SpiffeId, UnixTime};
+use certus_pki::{CertId, Diagnostic, Directive, Grant, SpiffeId, UnixTime};
 use certus_wire::v1;
-use tonic::Status;
 
 use super::cluster::Cluster;
-use super::page::{cursor, page_of};
+use super::page::page_of;
+use crate::archive::audit::{self, AuditPage};
+use crate::archive::files::Files;
 
 impl Cluster {
-    pub(super) fn audit(&self, request: &v1::ListAuditRequest) -> Result<v1::AuditList, Status> {
-        let (after, limit) = page_of(&request.after, request.limit);
-        let read = self.context.state.scan(|view| {
-            let since = request
-                .since
-                .filter(|_| after.is_none() && request.last == 0 && request.after_number.is_none());
-            let skipped = since
-                .map(|since| certus_ca::audit_records_before(view, UnixTime::from_secs(since)))
-                .transpose()?;
-            let begin = match (request.last, request.after_number.or(skipped)) {
-                (_, Some(number)) => Some(certus_ca::after_audit_record(number)),
-                (0, None) => after,
-                (last, None) => certus_ca::before_last(view, last)?,
+    pub(super) fn audit(&self, request: &v1::ListAuditRequest) -> Result<v1::AuditList, Diagnostic> {
+        let (_, limit) = page_of(&request.after, request.limit);
+        // A cursor is the number of the last record that was sent.
+        let cursor = request.after.first_chunk().map(|number| u64::from_be_bytes(*number));
+        self.context.state.scan(|view| {
+            let end = certus_ca::audit_end(view)?.map(|(number, hash)| (number, hash.as_bytes().to_vec()));
+            let (last_number, last_hash) = end.unwrap_or_default();
+            let (after, skipped) = match (request.after_number, request.last, cursor, request.since) {
+                (Some(number), ..) | (None, 0, Some(number), _) => (number, 0),
+                (None, 0, None, None) => (0, 0),
+                (None, 0, None, Some(since)) => {
+                    let older = certus_ca::archive::audit_records_before(view, UnixTime::from_secs(since))?;
+                    (older, older)
+                }
+                (None, last, ..) => (last_number.saturating_sub(last), 0),
             };
-            let page = certus_ca::list_audit(view, begin.as_ref(), limit)?;
-            Ok((entries(view, page.items)?, page.next, certus_ca::audit_end(view)?, skipped.unwrap_or(0)))
-        });
-        let (entries, next, end, skipped) = read?;
-        let end = end.map(|(number, hash)| (number, hash.as_bytes().to_vec()));
-        let (last_number, last_hash) = end.unwrap_or_default();
-        Ok(v1::AuditList { entries, next: cursor(next), last_number, last_hash, skipped })
+            let AuditPage { absent_through, records, has_more } =
+                match audit::page(view, &Files::of(&self.context.dir), after, limit) {
+                    Ok(page) => page,
+                    Err(why) => return Ok(Err(why)),
+                };
+            let next = records.last().filter(|_| has_more).map(|last| last.number.to_be_bytes().to_vec());
+            let (entries, next) = (entries(view, records)?, next.unwrap_or_default());
+            Ok(Ok(v1::AuditList { entries, next, last_number, last_hash, skipped, absent_through }))
+        })?
     }
 }
 

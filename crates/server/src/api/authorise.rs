@@ -99,6 +99,7 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/ListBlocks", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/ListServices", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/Drain", Requirement::Grant(Grant::Operate)),
+    ("/certus.v1.Cluster/SearchArchive", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Quorum/Replicate", Requirement::Manager),
     ("/certus.v1.Quorum/Snapshot", Requirement::Manager),
     ("/certus.v1.Quorum/Propose", Requirement::Manager),
@@ -119,6 +120,7 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Quorum/Stopping", Requirement::Manager),
     ("/certus.v1.Quorum/FollowDirectory", Requirement::Manager),
     ("/certus.v1.Quorum/DrainHere", Requirement::Manager),
+    ("/certus.v1.Quorum/ReadSegment", Requirement::Manager),
 ];
 
 /// The calls that a node with an expired certificate may make: its renewal, the return of its journal, and for a manager Raft messages.
@@ -257,7 +259,7 @@ mod tests {
 
     #[test]
     fn no_call_that_may_change_the_cluster_can_be_hurried() {
-        let reading = ["Status", "Bundle", "List", "Get", "Enforcement", "Outlook", "TestRules"];
+        let reading = ["Status", "Bundle", "List", "Get", "Enforcement", "Outlook", "Search", "TestRules"];
         for (call, _) in TABLE {
             let name = call.strip_prefix("/certus.v1.Cluster/").unwrap_or_default();
             assert_eq!(only_reads(call), reading.iter().any(|start| name.starts_with(start)), "{call}");

@@ -6,7 +6,6 @@ mod events;
 mod former;
 mod outlook;
 mod outstanding;
-
 mod remove;
 mod revoke;
 pub(super) mod rules;
@@ -52,8 +51,12 @@ type Answer<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl v1::cluster_server::Cluster for Cluster {
-    async fn status(&self, _request: Request<v1::StatusRequest>) -> Answer<v1::ClusterStatus> {
-        self.current_status().await.map(Response::new)
+    async fn status(&self, request: Request<v1::StatusRequest>) -> Answer<v1::ClusterStatus> {
+        let mut status = self.current_status().await?;
+        if request.get_ref().with_programs_away {
+            status.outstanding.get_or_insert_default().programs_away = Some(self.programs_away().await?);
+        }
+        Ok(Response::new(status))
     }
 
     async fn list_flows(&self, request: Request<v1::ListFlowsRequest>) -> Answer<v1::FlowList> {
@@ -90,7 +93,9 @@ impl v1::cluster_server::Cluster for Cluster {
     async fn outlook(&self, request: Request<v1::OutlookRequest>) -> Answer<v1::OutlookReply> {
         let connected = self.context.view.connected_everywhere().await;
         let state = &self.context.state;
-        let read = state.scan(|view| outlook::read(view, &request.get_ref().ends, &connected, state.now()));
+        let read = state.scan(|view| {
+            outlook::read(view, &request.get_ref().ends, &connected, &self.context.expiries, state.now())
+        });
         read.map(Response::new).map_err(refuse)
     }
 
@@ -133,7 +138,11 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn list_audit(&self, request: Request<v1::ListAuditRequest>) -> Answer<v1::AuditList> {
-        self.audit(request.get_ref()).map(Response::new)
+        self.audit(request.get_ref()).map(Response::new).map_err(refuse)
+    }
+
+    async fn search_archive(&self, request: Request<v1::SearchArchiveRequest>) -> Answer<v1::ArchivedCerts> {
+        self.search(request.get_ref()).map(Response::new).map_err(refuse)
     }
 
     async fn bundle(&self, _request: Request<v1::BundleRequest>) -> Answer<v1::Bundle> {

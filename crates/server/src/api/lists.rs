@@ -2,6 +2,8 @@
 //!
 //! Every list is paged, and every page reads a bounded number of rows.
 
+mod archive;
+
 use certus_ca::store::{StoreError, View};
 use certus_ca::{AdoptedCert, AnyToken, CertFilter, CertOrder, CertRecord, NodeState, Standings};
 use certus_client::view::flows::is_called;

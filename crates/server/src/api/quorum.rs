@@ -238,6 +238,11 @@ impl v1::quorum_server::Quorum for Quorum {
         Ok(Response::new(self.context.webhook.outbox.lock().clone()))
     }
 
+    async fn read_segment(&self, request: Request<v1::ReadSegmentRequest>) -> Answer<v1::ReadSegmentReply> {
+        let encoded = crate::archive::send(&self.context, request.get_ref().number).map_err(refuse)?;
+        Ok(Response::new(v1::ReadSegmentReply { encoded }))
+    }
+
     async fn redeem(&self, request: Request<v1::RedeemRequest>) -> Answer<v1::RedeemReply> {
         let acme = self.context.acme.get().and_then(Option::as_ref);
         let accepted = acme.is_some_and(|acme| acme.redeem(&request.get_ref().nonce));

@@ -186,7 +186,7 @@ pub(crate) fn find(view: &dyn View, name: &str) -> Result<Result<Named, Diagnost
                 "a node's id, ROLE/ID, or a serial: in full, its first 8 digits, or as `certus cert list` shows it",
                 shown,
             )
-            .hint("certus cert list --all; to keep out an id that is not in the database: certus block add ROLE/ID")
+            .hint("certus cert list --all, or --archived NAME if it expired long ago; to keep out an id that is not in the database: certus block add ROLE/ID")
     }))
 }
 

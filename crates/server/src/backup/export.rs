@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use certus_ca::LifeCycleCommand;
+use certus_ca::archive::{self, SegmentInfo};
 use certus_pki::{Explain, UnixTime};
 use certus_raft::storage::{StateView, blocking};
 use certus_raft::{Outgoing, SnapshotRows, SnapshotVerifier};
@@ -29,6 +31,7 @@ use zeroize::Zeroizing;
 use super::encryption::{BACKUP_FORMAT, BackupKey, HEAD, Head, Sealer};
 use super::records::{self, Kind, LISTS, Manifest, RECORD_HEAD, Unconfirmed, is_plain_name};
 use super::{BackupError, absent_keys, directory};
+use crate::archive::files::{Files, file_name};
 use crate::context::ManagerContext;
 
 /// The maximum number of concurrent backups: each backup keeps old pages from being freed, and reads the
@@ -117,6 +120,10 @@ async fn export_backup(State(exporter): State<Exporter>, body: Bytes) -> Respons
 /// A backup in progress.
 struct Export {
     writer: Writer,
+    /// The files of the archive that are still to be written, the last first.
+    segments: Vec<SegmentInfo>,
+    dir: ManagerDir,
+    view: Arc<StateView>,
     rows: Outgoing,
     made_at: UnixTime,
     _slot: OwnedSemaphorePermit,
@@ -149,7 +156,11 @@ impl Export {
         let (term, applied) = certus_raft::applied_in(&view).map_err(BackupError::Rows)?;
         let restore = certus_ca::journal::last_restore(&view).map_err(BackupError::Store)?;
         let is_drill = restore.is_some_and(|restore| restore.is_drill);
+        let segments = archive::segments_after(&view, 0).collect::<Result<Vec<_>, _>>();
+        let mut segments = segments.map_err(BackupError::Store)?;
+        segments.reverse();
         let manifest = Manifest {
+            segments: segments.first().map(|last| last.number),
             cluster: cluster.name.to_string(),
             generation: cluster.epoch.generation,
             revision: cluster.epoch.revision,
@@ -171,17 +182,33 @@ impl Export {
         for (name, content) in lists {
             writer.list(&name, &content)?;
         }
-        Ok(Export { writer, rows: Outgoing::new(Arc::new(view)), made_at, _slot: slot })
+        let view = Arc::new(view);
+        let (dir, rows) = (context.dir.clone(), Outgoing::new(view.clone()));
+        Ok(Export { writer, segments, dir, view, rows, made_at, _slot: slot })
+    }
+
+    /// Writes the next file or chunk of rows. Returns false after the last.
+    fn write_next(&mut self) -> Result<bool, BackupError> {
+        let Some(segment) = self.segments.pop() else {
+            let chunk = self.rows.next_chunk().map_err(BackupError::Rows)?;
+            return chunk.map_or(Ok(false), |chunk| self.writer.chunk(&chunk).map(|()| true));
+        };
+        let files = Files::of(&self.dir);
+        match files.encoded(&*self.view, &segment) {
+            Ok(Some(content)) => {
+                self.writer.record(Kind::Archive, &records::secret(&file_name(&segment), &content)?)?
+            }
+            Ok(None) => {}
+            // The keys and the database matter more. Readers of the backup report the file as absent.
+            Err(why) => warn!(explanation = %why, "a backup lacks a file of the archive"),
+        }
+        Ok(true)
     }
 
     async fn run(mut self, sender: mpsc::Sender<io::Result<Bytes>>) {
         let made_at = self.made_at;
         loop {
-            let more = blocking(|| match self.rows.next_chunk() {
-                Ok(Some(chunk)) => self.writer.chunk(&chunk).map(|()| true),
-                Ok(None) => Ok(false),
-                Err(error) => Err(BackupError::Rows(error)),
-            });
+            let more = blocking(|| self.write_next());
             let piece = match more {
                 Ok(true) => self.writer.take(),
                 Ok(false) => break,

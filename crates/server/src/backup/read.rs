@@ -9,7 +9,7 @@ use aws_lc_rs::digest;
 use certus_pki::{Passphrase, Sha256, UnixTime};
 
 use super::encryption::{BackupKey, HEAD, Head, Opener};
-use super::records::{self, Discard, Manifest, Sink, Totals, Unconfirmed};
+use super::records::{self, Discard, FileCounts, Manifest, Sink, Totals, Unconfirmed};
 use super::{AbsentKey, BackupError, KeyOf};
 
 /// A complete and unmodified backup.
@@ -34,6 +34,10 @@ pub struct Backup {
     pub tables: BTreeMap<String, u64>,
     /// The number of the manager's secret files.
     pub secrets: usize,
+    /// The number of files of the archive that it contains.
+    pub archive_files: u64,
+    /// The number of those that its manager lacked, or that were damaged.
+    pub archive_absent: u64,
     /// The keys that it does not contain.
     pub absent_keys: Vec<AbsentKey>,
     /// The file's size.
@@ -123,12 +127,18 @@ pub(crate) fn read_with<R: Read>(
     on_progress: impl FnMut(u64),
 ) -> Result<Backup, BackupError> {
     let opener = Opener::new(head, key, &mut input)?;
-    let (manifest, totals, secrets) = records::read(opener, sink, on_progress)?;
+    let (manifest, totals, files) = records::read(opener, sink, on_progress)?;
     let (bytes, sha256) = input.finish();
-    Ok(describe_backup(manifest, totals, secrets, bytes, sha256))
+    Ok(describe_backup(manifest, totals, &files, bytes, sha256))
 }
 
-fn describe_backup(manifest: Manifest, totals: Totals, secrets: usize, bytes: u64, sha256: Sha256) -> Backup {
+fn describe_backup(
+    manifest: Manifest,
+    totals: Totals,
+    files: &FileCounts,
+    bytes: u64,
+    sha256: Sha256,
+) -> Backup {
     Backup {
         cluster: manifest.cluster,
         generation: manifest.generation,
@@ -138,7 +148,9 @@ fn describe_backup(manifest: Manifest, totals: Totals, secrets: usize, bytes: u6
         version: manifest.version,
         rows: totals.rows,
         tables: totals.tables,
-        secrets,
+        secrets: files.secrets,
+        archive_files: files.segments,
+        archive_absent: manifest.segments.unwrap_or(0).saturating_sub(files.segments),
         absent_keys: manifest.absent_keys,
         bytes,
         sha256: sha256.to_string(),

@@ -1,7 +1,7 @@
 //! The content of a backup: records, each with a kind, a length and its bytes.
 //!
-//! Their order: the manifest, the manager's secret files, its revocation lists, the rows of the state as in a
-//! snapshot, the totals.
+//! Their order: the manifest, the manager's secret files, its revocation lists, its archive, the rows of the state as
+//! in a snapshot, the totals.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 
 use super::encryption::Opener;
 use super::{AbsentKey, BackupError};
+use crate::archive::files::ARCHIVE;
 
 /// The kind of a record. Numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +29,8 @@ pub(crate) enum Kind {
     End = 4,
     /// A file with a revocation list or a responder certificate, encoded like a secret. Since format 2.
     List = 5,
+    /// A file of the archive, encoded like a secret. Only beside rows of store format 4.
+    Archive = 6,
 }
 
 /// The size of kind and length in bytes.
@@ -67,6 +70,16 @@ pub(crate) struct Manifest {
     /// Tells clusters of one name apart. Older managers write none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster_id: Option<String>,
+    /// The number of files that the archive should have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) segments: Option<u64>,
+}
+
+/// The numbers of files in a backup.
+#[derive(Default)]
+pub(crate) struct FileCounts {
+    pub(crate) secrets: usize,
+    pub(crate) segments: u64,
 }
 
 /// The point after which no majority has confirmed the rows. They include the manager's whole log.
@@ -92,8 +105,8 @@ pub(crate) struct Totals {
 pub(crate) trait Sink {
     /// Receives a secret file, before any row.
     fn secret(&mut self, name: &str, content: &[u8]) -> Result<(), BackupError>;
-    /// Receives a file of the revocation lists, before any row.
-    fn list(&mut self, _name: &str, _content: &[u8]) -> Result<(), BackupError> {
+    /// Receives a file of the revocation lists or of the archive, before any row.
+    fn file(&mut self, _folder: &str, _name: &str, _content: &[u8]) -> Result<(), BackupError> {
         Ok(())
     }
     /// Receives a chunk of rows of one table. Chunks arrive in order.
@@ -141,22 +154,23 @@ pub(crate) fn read<R: Read>(
     opener: Opener<R>,
     sink: &mut dyn Sink,
     mut on_progress: impl FnMut(u64),
-) -> Result<(Manifest, Totals, usize), BackupError> {
+) -> Result<(Manifest, Totals, FileCounts), BackupError> {
     let mut input = Records::new(opener);
     let manifest = input.manifest()?;
-    let mut secrets = 0;
+    let mut files = FileCounts::default();
     let mut verifier = SnapshotVerifier::default();
     let mut tables = BTreeMap::new();
     let mut ended = None;
     loop {
         let (kind, bytes) = input.next()?;
-        if kind == Kind::Secret as u8 && tables.is_empty() && secrets < SECRETS_MAX {
-            secrets += 1;
+        if kind == Kind::Secret as u8 && tables.is_empty() && files.secrets < SECRETS_MAX {
+            files.secrets += 1;
             let (name, content) = decode_file_record(&bytes)?;
             sink.secret(name, content)?;
-        } else if kind == Kind::List as u8 && tables.is_empty() {
+        } else if (kind == Kind::List as u8 || kind == Kind::Archive as u8) && tables.is_empty() {
             let (name, content) = decode_file_record(&bytes)?;
-            sink.list(name, content)?;
+            files.segments += u64::from(kind == Kind::Archive as u8);
+            sink.file(if kind == Kind::List as u8 { LISTS } else { ARCHIVE }, name, content)?;
         } else if kind == Kind::Rows as u8 && ended.is_none() {
             match verifier.take(&bytes).map_err(BackupError::Rows)? {
                 None => {
@@ -178,7 +192,7 @@ pub(crate) fn read<R: Read>(
             if expected_totals != found {
                 return Err(BackupError::Totals { expected: expected_totals.rows, found: found.rows });
             }
-            return Ok((manifest, found, secrets));
+            return Ok((manifest, found, files));
         } else {
             return Err(BackupError::record("secrets, rows, then the end record", kind));
         }

@@ -37,7 +37,7 @@ use self::generation::{NewGeneration, begin};
 use super::BackupError;
 use super::encryption::BackupKey;
 use super::read::{self, Backup, Progress};
-use super::records::{Discard, LISTS, Sink};
+use super::records::{Discard, Sink};
 
 /// Chunks of rows written in one transaction: they are held in memory until then.
 const CHUNKS_AT_ONCE: usize = 64;
@@ -427,10 +427,11 @@ impl Sink for RestoreSink<'_> {
         written.map_err(|error| BackupError::io("write", &path, error))
     }
 
-    fn list(&mut self, name: &str, content: &[u8]) -> Result<(), BackupError> {
-        let dir = self.manager_dir.path().join(LISTS);
+    fn file(&mut self, folder: &str, name: &str, content: &[u8]) -> Result<(), BackupError> {
+        let dir = self.manager_dir.path().join(folder);
         fs::create_dir_all(&dir).map_err(|error| BackupError::io("create", &dir, error))?;
-        self.secret(&format!("{LISTS}/{name}"), content)
+        self.secret(&format!("{folder}/{name}"), content)?;
+        certus_os::files::replace::sync_dir(&dir).map_err(|error| BackupError::io("write", &dir, error))
     }
 
     fn rows(&mut self, rows: &SnapshotRows<'_>) -> Result<(), BackupError> {

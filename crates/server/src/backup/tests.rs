@@ -39,6 +39,7 @@ fn manifest() -> Manifest {
         applied: 42,
         unconfirmed: None,
         absent_keys: Vec::new(),
+        segments: None,
         autolock: false,
         cluster_id: None,
     }

@@ -209,6 +209,7 @@ impl Handles {
                 root_data_key: root_data_key.clone(),
             },
             unknown_certificates: UnknownCertificates::default(),
+            expiries: crate::expiries::Expiries::default(),
             journal_seal: std::sync::OnceLock::new(),
             recovering: tokio::sync::Mutex::default(),
             former_managers: FormerManagers::new(managers.clone(), dir.clone()),

@@ -12,14 +12,18 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use certus_pki::Diagnostic;
 use certus_raft::storage::blocking;
 use certus_runtime::metrics::{Metrics, SideTask};
+use certus_server_core::keys::ManagerDir;
 use certus_server_core::state::replicated_state::ReplicatedState;
 use certus_wire::v1;
 use serde_json::{Map, Value, json};
 use tracing::{info, warn};
 
 use crate::api::audit_entries;
+use crate::archive::audit;
+use crate::archive::files::Files;
 use crate::context::ManagerContext;
 use output::Output;
 
@@ -67,7 +71,8 @@ pub(crate) fn start(
 ) -> impl Future<Output = ()> + use<> {
     let state = context.state.clone();
     let metrics = context.node_metrics.clone();
-    let export = Export { state, metrics, log, position: data_dir.join(POSITION), last: 0 };
+    let export =
+        Export { state, dir: context.dir.clone(), metrics, log, position: data_dir.join(POSITION), last: 0 };
     let stopping = context.stopping.clone();
     async move {
         stopping.run_until_cancelled(export.run()).await;
@@ -76,6 +81,7 @@ pub(crate) fn start(
 
 struct Export {
     state: Arc<ReplicatedState>,
+    dir: ManagerDir,
     metrics: Metrics,
     log: AuditLog,
     position: PathBuf,
@@ -136,11 +142,12 @@ impl Export {
     }
 
     fn entries(&self, after: u64, limit: usize) -> io::Result<Vec<v1::AuditEntry>> {
-        let after = certus_ca::after_audit_record(after);
-        let entries = self
-            .state
-            .scan(|view| audit_entries(view, certus_ca::list_audit(view, Some(&after), limit)?.items));
-        entries.map_err(|error| io::Error::other(error.to_string()))
+        let (state, files) = (&self.state, Files::of(&self.dir));
+        let entries = || -> Result<_, Diagnostic> {
+            let page = state.scan(|view| Ok(audit::page(view, &files, after, limit)))??;
+            Ok(state.scan(|view| audit_entries(view, page.records))?)
+        };
+        entries().map_err(|error| io::Error::other(error.to_string()))
     }
 
     /// Sends the next records, or as many as the reader takes without waiting.

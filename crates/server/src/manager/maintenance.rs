@@ -87,6 +87,7 @@ const AFTER_MIGRATION: &[Task] = &[
     |context| Box::pin(async move { context.root_rotation.release_in_time().await }),
     |context| Box::pin(async move { crate::life_cycle::key_places::keep(&context).await }),
     |context| Box::pin(async move { crate::life_cycle::run(&context).await }),
+    |context| Box::pin(async move { crate::archive::run(&context).await }),
     |context| Box::pin(async move { adopt_features(&context.managers, FEATURE_POLL_INTERVAL).await }),
 ];
 

@@ -259,8 +259,11 @@ async fn there_are_two_chains_after_the_root_was_replaced() {
 async fn certificates_contain_the_public_address_once_it_is_set() {
     let cluster = Cluster::start().await;
     let set = async |url: &str| {
-        let status =
-            cluster.operator().api().cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
+        let status = cluster
+            .operator()
+            .api()
+            .cluster(async |mut c| c.status(v1::StatusRequest::default()).await)
+            .await;
         let policy = v1::Policy { public_url: Some(url.to_owned()), ..status.unwrap().policy.unwrap() };
         cluster.operator().api().cluster(async |mut c| c.set_policy(policy).await).await
     };

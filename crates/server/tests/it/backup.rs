@@ -42,7 +42,7 @@ pub(crate) async fn restored(
 
 async fn status(cluster: &Cluster) -> v1::ClusterStatus {
     let api = cluster.operator().api();
-    api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await.unwrap()
+    api.cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,8 +3,8 @@
 use certus_pki::{CertId, Reason, SpiffeId};
 
 use super::{
-    SERVICE_CERTS, ServiceCert, ServiceHolder, revoke_cert, revoke_stolen_keys, service_cert,
-    service_certs_meant_by, stolen_accounts,
+    REVOKED_SERVICE_KEYS, SERVICE_CERTS, ServiceCert, ServiceHolder, is_revoked_service_key, revoke_cert,
+    revoke_stolen_keys, service_cert, service_certs_meant_by, stolen_accounts,
 };
 use crate::audit::{Event, ServiceEvent};
 use crate::decision::{self, Abort, ChangeSet, Refusal, Reply, ServiceReply};
@@ -41,9 +41,13 @@ pub(crate) fn revoke_by_operator(
     let is_meant = |receipt: &Receipt| receipt.cert == *cert && !receipt.origin.is_own();
     if let Some(record) = service_cert(change_set.view, cert)? {
         let is_theft = reason == Reason::KeyCompromise && change_set.has_safe_defaults()?;
-        // The account may still be active although this certificate was revoked for another reason.
+        // The key and the account may still be in use although this certificate was revoked for another reason.
         let has_account = matches!(record.holder, ServiceHolder::Account { .. });
-        if record.revoked.is_none() || !(is_theft && has_account) {
+        let is_known = is_revoked_service_key(change_set.view, &record.key_hash)?;
+        if record.revoked.is_some() && is_theft && (has_account || !is_known) {
+            change_set.put(REVOKED_SERVICE_KEYS.at(record.key_hash), cert);
+            revoke_stolen_keys(change_set, &[record.key_hash], reason, &[])?;
+        } else {
             revoke_record(change_set, record.clone(), reason)?;
         }
         if is_theft {
@@ -53,7 +57,7 @@ pub(crate) fn revoke_by_operator(
         return Ok(None);
     }
     change_set.audit_by(by, Event::CertRevoked { cert: *cert, reason });
-    let revision = change_set.next_revision();
+    let revision = change_set.next_epoch().revision;
     Ok(Some(Reply::Service(ServiceReply::Revoked { cert: *cert, revision })))
 }
 

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use certus_pki::{Reason, Sha256};
 
-use super::{AccountId, ServiceCert, ServiceHolder, live_service_certs, revoke_cert, suspend_accounts};
+use super::{
+    AccountId, ServiceCert, ServiceHolder, ordered_with, revoke_cert, suspend_accounts, with_any_key,
+};
 use crate::decision::{Abort, ChangeSet};
 use crate::suspensions::{self, Credential, Permit};
 use crate::tokens;
@@ -14,9 +16,8 @@ use crate::tokens;
 pub(crate) fn stolen_accounts(change_set: &mut ChangeSet<'_>, stolen: &[ServiceCert]) -> Result<(), Abort> {
     let (view, at) = (change_set.view, change_set.at);
     let keys: BTreeSet<Sha256> = stolen.iter().map(|cert| cert.key_hash).collect();
-    let live = live_service_certs(view, at)?;
-    let with_key = live.iter().filter(|cert| keys.contains(&cert.key_hash));
-    let exposed: BTreeSet<AccountId> = stolen.iter().chain(with_key).filter_map(account_of).collect();
+    let with_key = with_any_key(view, &keys, at)?;
+    let exposed: BTreeSet<AccountId> = stolen.iter().chain(&with_key).filter_map(account_of).collect();
     let Some(first) = exposed.first() else { return Ok(()) };
     let mut open = BTreeSet::new();
     for account in &exposed {
@@ -29,7 +30,8 @@ pub(crate) fn stolen_accounts(change_set: &mut ChangeSet<'_>, stolen: &[ServiceC
         suspend_accounts(change_set, |account| open.contains(&account.id))?;
     }
     tokens::close_matching(change_set, |token| exposed.iter().any(|account| account.token == token.id()))?;
-    for cert in live_service_certs(&change_set.after(), at)? {
+    for cert in ordered_with(&change_set.after(), &exposed.iter().map(|account| account.token).collect(), at)?
+    {
         if account_of(&cert).is_some_and(|account| exposed.contains(&account)) {
             revoke_cert(change_set, cert, Reason::KeyCompromise);
         }

@@ -1,11 +1,13 @@
 //! Reads the certificates that workers request for applications and workloads, and the workload rules.
 
+use std::collections::BTreeSet;
+
 use certus_pki::defaults::LEAF_LIFETIME_MIN;
 use certus_pki::{CertId, NodeId, SpiffeId, UnixTime};
 
 use super::{
     DEPENDENTS, DEPENDENTS_COUNTS, RuleId, ServiceCert, ServiceHolder, WORKLOAD_RULES, WorkloadRule,
-    service_cert,
+    live_among, service_cert,
 };
 use crate::cluster::cluster_state;
 use crate::nodes::{NodeRecord, NodeState, cert, node};
@@ -40,13 +42,13 @@ pub fn dependents_of(
     now: UnixTime,
 ) -> Result<Vec<ServiceCert>, StoreError> {
     let Some(cluster) = cluster_state(view)? else { return Ok(Vec::new()) };
-    let mut live = Vec::new();
+    let mut ids = BTreeSet::new();
     for row in DEPENDENTS_COUNTS.span().keys(view) {
         if let Some(worker) = node_in_key(&cluster.name, row?.suffix()).filter(&matches) {
-            live.extend(dependents(view, &worker, now)?);
+            ids.extend(dependent_ids(view, &worker, now)?);
         }
     }
-    Ok(live)
+    live_among(view, ids, now).collect()
 }
 
 /// Returns the latest expiry for a certificate that `worker` requests at `now`; `None` if only the lifetime limits it.

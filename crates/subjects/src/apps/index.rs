@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use certus_pki::{CertId, UnixTime};
 
 use super::{
-    CHAIN_ROOTS, SERVICE_CERTS, SERVICE_CERTS_BY_NAME, SERVICE_CERTS_BY_WARNING, ServiceHolder, service_cert,
+    CHAIN_ROOTS, INDEXED, SERVICE_CERTS, SERVICE_CERTS_BY_KEY, SERVICE_CERTS_BY_NAME,
+    SERVICE_CERTS_BY_WARNING, ServiceHolder, service_cert,
 };
-use crate::cluster::Until;
+use crate::cluster::{Since, Until};
 use crate::decision::ChangeSet;
 use crate::store::{StoreError, View};
 use crate::tables::{Nul, Overlay, Write};
@@ -19,7 +20,7 @@ pub fn update_indexes(change_set: &mut ChangeSet<'_>) -> Result<(), StoreError> 
         SERVICE_CERTS.suffix_of(*table, key).or(CHAIN_ROOTS.suffix_of(*table, key)).is_some()
     };
     let written = Vec::from_iter(change_set.rows().iter().filter(is_source).cloned());
-    if written.is_empty() || !change_set.has_safe_defaults()? {
+    if written.is_empty() || !INDEXED.exists(change_set.view)? {
         return Ok(());
     }
     let mut after = Overlay::new(change_set.view);
@@ -44,6 +45,7 @@ pub fn begin_indexes(change_set: &mut ChangeSet<'_>) -> Result<(), StoreError> {
     for row in SERVICE_CERTS.span().keys(view) {
         change_set.write(index_rows(view, row?.cert()?)?);
     }
+    change_set.put(INDEXED, &Since { at: change_set.at });
     Ok(())
 }
 
@@ -55,6 +57,7 @@ fn index_rows(view: &dyn View, id: CertId) -> Result<Vec<Write>, StoreError> {
     for name in cert.all_names() {
         rows.mark(SERVICE_CERTS_BY_NAME.at((Nul(name.to_lowercase()), cert.not_after, id)));
     }
+    rows.mark(SERVICE_CERTS_BY_KEY.at((cert.key_hash, id)));
     let may_be_reported = match cert.holder {
         ServiceHolder::Account { .. } => cert.replaced_by.is_none(),
         // It counts again if its successor is revoked.

@@ -5,13 +5,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use certus_pki::{CertId, Feature, San, Sha256, UnixTime};
+use certus_pki::{CertId, San, Sha256, TokenId, UnixTime};
 
 use super::{
-    SERVICE_CERTS, SERVICE_CERTS_BY_NAME, SERVICE_CERTS_BY_WARNING, SERVICE_NAMES, ServiceCert,
-    live_service_certs,
+    INDEXED, ORDERS, SERVICE_CERTS, SERVICE_CERTS_BY_KEY, SERVICE_CERTS_BY_NAME, SERVICE_CERTS_BY_WARNING,
+    SERVICE_NAMES, ServiceCert, live_service_certs,
 };
-use crate::cluster::uses;
 use crate::store::{StoreError, View};
 use crate::tables::Nul;
 
@@ -68,7 +67,7 @@ pub fn with_any_name(
     names: impl IntoIterator<Item = String>,
     now: UnixTime,
 ) -> Result<Vec<ServiceCert>, StoreError> {
-    if !uses(view, Feature::SafeDefaults)? {
+    if !INDEXED.exists(view)? {
         return live_service_certs(view, now);
     }
     let mut ids = BTreeSet::new();
@@ -80,6 +79,33 @@ pub fn with_any_name(
     by_expiry(view, ids, now)
 }
 
+/// Returns the valid certificates that have one of `keys`, by expiry.
+pub(super) fn with_any_key(
+    view: &dyn View,
+    keys: &BTreeSet<Sha256>,
+    now: UnixTime,
+) -> Result<Vec<ServiceCert>, StoreError> {
+    let mut certs = match INDEXED.exists(view)? {
+        true => {
+            let rows = keys.iter().flat_map(|key| SERVICE_CERTS_BY_KEY.under(key).keys(view));
+            by_expiry(view, rows.map(|row| row?.cert()).collect::<Result<_, _>>()?, now)?
+        }
+        false => live_service_certs(view, now)?,
+    };
+    certs.retain(|cert| keys.contains(&cert.key_hash));
+    Ok(certs)
+}
+
+/// Returns the valid certificates of the ACME accounts that `tokens` have created, by expiry.
+pub fn ordered_with(
+    view: &dyn View,
+    tokens: &BTreeSet<TokenId>,
+    now: UnixTime,
+) -> Result<Vec<ServiceCert>, StoreError> {
+    let ids = tokens.iter().flat_map(|token| ORDERS.under(token).values(view));
+    by_expiry(view, ids.collect::<Result<_, _>>()?, now)
+}
+
 /// Returns certificates that were valid at `valid_at`, by expiry. Among them are those of ACME accounts and the manually issued
 /// ones that the status may report at `now`. For an issuer that `is_in_order`, time alone leads to a report.
 pub fn possibly_due(
@@ -88,7 +114,7 @@ pub fn possibly_due(
     now: UnixTime,
     is_in_order: impl Fn(&Sha256) -> Result<bool, StoreError>,
 ) -> Result<Vec<ServiceCert>, StoreError> {
-    if !uses(view, Feature::SafeDefaults)? {
+    if !INDEXED.exists(view)? {
         return live_service_certs(view, valid_at);
     }
     let mut ids = BTreeSet::new();

@@ -1,41 +1,19 @@
 //! Reads ACME accounts, their validations, and the certificates of applications.
 
+use std::collections::BTreeSet;
+
 use certus_pki::{CertId, KeyType, San, Serial, SerialPart, Sha256, TokenId, UnixTime};
 
 use super::{
     ACCOUNTS, ACCOUNTS_BY_KEY, AUTHORIZATIONS, AccountId, AuthorizationId, AuthorizationOutcome, NameProof,
-    ORDERS, OrderId, PROOFS, PROVEN_BY, REVOKED_SERVICE_KEYS, SERIES, SERVICE_CERTS, SERVICE_CERTS_BY_EXPIRY,
-    SERVICE_NAMES, SUCCESSORS, SUSPENDED_ACCOUNTS, ServiceAccount, ServiceCert, ServiceHolder,
-    ServiceRequest,
+    ORDERS, OrderId, PROOFS, PROVEN_BY, REVOKED_SERVICE_KEYS, SERIES, SERVED, SERVICE_CERTS,
+    SERVICE_CERTS_BY_EXPIRY, SERVICE_NAMES, SUCCESSORS, SUSPENDED_ACCOUNTS, ServiceAccount, ServiceCert,
+    ServiceHolder, ServiceRequest,
 };
 use crate::issuers::{self, service_issuers};
 use crate::store::{StoreError, View};
-use crate::tables::{Cursor, Page, page, page_of};
+use crate::tables::{Cursor, Key, Page, page_of};
 use crate::tokens::SERVICE_TOKENS;
-
-/// A filter for certificates of applications. The default selects all.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ServiceCertFilter {
-    /// Only certificates that are neither revoked nor expired at this time.
-    pub live_at: Option<UnixTime>,
-    /// Only certificates that have not been replaced.
-    pub newest: bool,
-    /// Only revoked certificates.
-    pub revoked: bool,
-    /// Only certificates that expire before this time.
-    pub expiring_before: Option<UnixTime>,
-    /// Only certificates with a name that has this prefix.
-    pub prefix: String,
-}
-
-impl ServiceCertFilter {
-    fn matches(&self, cert: &ServiceCert) -> bool {
-        self.live_at.is_none_or(|at| cert.is_live(at))
-            && (!self.newest || cert.replaced_by.is_none())
-            && (!self.revoked || cert.revoked.is_some())
-            && cert.all_names().any(|name| name.starts_with(&self.prefix))
-    }
-}
 
 /// Returns the ACME account with this id, even if it was deactivated.
 pub fn service_account(view: &dyn View, id: &AccountId) -> Result<Option<ServiceAccount>, StoreError> {
@@ -129,8 +107,8 @@ pub fn series_key(holder: &ServiceHolder, names: &[San], key_type: KeyType) -> S
 }
 
 /// Returns the row key of the series that all accounts of `token` share.
-pub(super) fn token_series_key(token: &TokenId, request: &ServiceRequest) -> Sha256 {
-    named_series_key(&format!("token {token}"), &request.names, request.public_key.key_type())
+pub(super) fn token_series_key(token: &TokenId, names: &[San], key_type: KeyType) -> Sha256 {
+    named_series_key(&format!("token {token}"), names, key_type)
 }
 
 fn named_series_key(holder: &str, names: &[San], key_type: KeyType) -> Sha256 {
@@ -162,22 +140,17 @@ pub fn find_service_certs(view: &dyn View, name: &str, limit: usize) -> Result<V
     if whole.is_none() && part.is_none() {
         return Ok(Vec::new());
     }
-    let mut found = Vec::new();
+    let for_workloads = issuers::node_issuers(view)?.into_iter().map(|issuer| issuer.key_hash);
+    let all = service_issuers(view)?.into_iter().map(|issuer| issuer.key_hash).chain(for_workloads);
+    let (all, mut found) = (BTreeSet::from_iter(all), Vec::new());
     if let Some(serial) = whole {
-        let for_workloads = issuers::node_issuers(view)?.into_iter().map(|issuer| issuer.key_hash);
-        for issuer in service_issuers(view)?.into_iter().map(|issuer| issuer.key_hash).chain(for_workloads) {
-            found.extend(service_cert(view, &CertId { issuer, serial })?);
+        for issuer in &all {
+            found.extend(service_cert(view, &CertId { issuer: *issuer, serial })?);
         }
     }
     if let Some(part) = part.filter(|_| found.is_empty()) {
-        for row in SERVICE_CERTS.span().keys(view) {
-            let row = row?;
-            if part.is_of(&row.cert()?.serial) {
-                found.push(row.required(view)?);
-            }
-            if found.len() >= limit {
-                break;
-            }
+        for row in all.iter().flat_map(|issuer| SERVICE_CERTS.like(view, issuer, &part)).take(limit) {
+            found.push(row?.required(view)?);
         }
     }
     found.truncate(limit);
@@ -187,32 +160,21 @@ pub fn find_service_certs(view: &dyn View, name: &str, limit: usize) -> Result<V
 /// Returns true if a certificate that is not revoked has replaced `cert`, directly or through others.
 pub fn has_successor(view: &dyn View, cert: &ServiceCert) -> Result<bool, StoreError> {
     let mut next = cert.replaced_by;
-    while let Some(successor) = next.map(|id| service_cert(view, &id)).transpose()?.flatten() {
-        if successor.revoked.is_none() {
-            return Ok(true);
+    while let Some(id) = next {
+        // An archived successor counts, because its own successors can no longer be found.
+        match service_cert(view, &id)?.filter(|successor| successor.revoked.is_some()) {
+            Some(revoked) => next = revoked.replaced_by,
+            None => return Ok(true),
         }
-        next = successor.replaced_by;
     }
     Ok(false)
 }
 
-/// Lists certificates of applications by expiry, earliest first. A page reads a limited number of rows, so it may be short
-/// even if more pages follow.
-pub fn service_certs(
-    view: &dyn View,
-    filter: &ServiceCertFilter,
-    after: Option<&Cursor>,
-    limit: usize,
-) -> Result<Page<ServiceCert>, StoreError> {
-    let span = SERVICE_CERTS_BY_EXPIRY.span().between(filter.live_at, filter.expiring_before);
-    page(view, &[span], after, limit, |row, _| {
-        Ok(Some(SERVICE_CERTS.at(row.cert()?).required(view)?).filter(|cert| filter.matches(cert)))
-    })
-}
-
 /// Returns true if the cluster has ever created EAB credentials or issued an application's certificate.
 pub fn serves_services(view: &dyn View) -> Result<bool, StoreError> {
-    Ok(!SERVICE_TOKENS.span().is_empty(view)? || !SERVICE_CERTS.span().is_empty(view)?)
+    Ok(!SERVICE_TOKENS.span().is_empty(view)?
+        || !SERVICE_CERTS.span().is_empty(view)?
+        || SERVED.exists(view)?)
 }
 
 /// Returns the time at which an account was suspended; `None` if it is not suspended.
@@ -229,13 +191,30 @@ pub fn suspended_accounts(view: &dyn View) -> Result<Vec<AccountId>, StoreError>
     Ok(accounts)
 }
 
-/// Returns the application certificates that are neither revoked nor expired at `now`.
+/// Returns the application certificates that are neither revoked nor expired at `now`, by expiry.
 pub fn live_service_certs(view: &dyn View, now: UnixTime) -> Result<Vec<ServiceCert>, StoreError> {
-    let mut live = Vec::new();
-    for row in SERVICE_CERTS_BY_EXPIRY.span().since(now).keys(view) {
-        live.extend(service_cert(view, &row?.cert()?)?.filter(|cert| cert.is_live(now)));
-    }
+    let mut live = each_live_service_cert(view, now)?.collect::<Result<Vec<_>, _>>()?;
+    live.sort_by_cached_key(|cert| (cert.not_after, cert.cert).encode());
     Ok(live)
+}
+
+/// Reads the same certificates one by one, by id. Neighbours share a page of the store, which has only a small cache.
+pub fn each_live_service_cert(
+    view: &dyn View,
+    now: UnixTime,
+) -> Result<impl Iterator<Item = Result<ServiceCert, StoreError>>, StoreError> {
+    let ids = SERVICE_CERTS_BY_EXPIRY.span().since(now).keys(view).map(|row| row?.cert());
+    Ok(live_among(view, ids.collect::<Result<_, _>>()?, now))
+}
+
+/// Reads those of the certificates that are valid at `now`, by id.
+pub(super) fn live_among(
+    view: &dyn View,
+    ids: BTreeSet<CertId>,
+    now: UnixTime,
+) -> impl Iterator<Item = Result<ServiceCert, StoreError>> {
+    let live = move |id| Ok(service_cert(view, &id)?.filter(|cert| cert.is_live(now)));
+    ids.into_iter().map(live).filter_map(Result::transpose)
 }
 
 /// Returns the ACME accounts that were not deactivated.

@@ -5,7 +5,7 @@ use certus_pki::{CertId, Feature, Reason, Revocation, San, Sha256, SpiffeId};
 
 use super::{
     REVOKED_SERVICE_KEYS, SERVICE_CERTS, SUSPENDED_ACCOUNTS, ServiceAccount, ServiceCert, WORKLOAD_RULES,
-    WorkloadRule, accounts, dependents, live_service_certs, workload_rules,
+    WorkloadRule, accounts, dependents, with_any_key, workload_rules,
 };
 use crate::cluster::{Since, replay};
 use crate::decision::{Abort, ChangeSet};
@@ -71,10 +71,10 @@ pub fn revoke_stolen_keys(
     if reason != Reason::KeyCompromise || keys.is_empty() || !replay::has_life_cycle(&change_set.cluster) {
         return Ok(());
     }
-    let keys: std::collections::BTreeSet<&Sha256> = keys.iter().collect();
+
     let revoked: std::collections::BTreeSet<&CertId> = revoked.iter().collect();
-    for cert in live_service_certs(change_set.view, change_set.at)? {
-        if keys.contains(&cert.key_hash) && !revoked.contains(&cert.cert) {
+    for cert in with_any_key(change_set.view, &keys.iter().copied().collect(), change_set.at)? {
+        if !revoked.contains(&cert.cert) {
             revoke_cert(change_set, cert, reason);
         }
     }

@@ -30,11 +30,14 @@ rows! {
     WORKLOAD_RULES[RuleId]: WorkloadRule = "workload rule/";
     SERVICE_CERTS[CertId]: ServiceCert = "service cert/";
     SERVICE_CERTS_BY_EXPIRY[UnixTime, CertId]: () = "service expiry/";
-    /// The certificates that are not revoked, by each name in lower case and by expiry. Needs the feature `safe-defaults`.
+    /// Exists once the next three indexes are complete, which the feature `safe-defaults` brings about.
+    INDEXED: Since = "service indexes";
+    /// The certificates that are not revoked, by each name in lower case and by expiry.
     SERVICE_CERTS_BY_NAME[Nul<String>, UnixTime, CertId]: () = "service by name/";
     /// The certificates that the status may report, by issuer and by the time from which it may. The value is the expiry.
-    /// Needs the feature `safe-defaults`.
     SERVICE_CERTS_BY_WARNING[Sha256, UnixTime, CertId]: Until = "service by warning/";
+    /// The certificates that are not revoked, by the hash of their key.
+    SERVICE_CERTS_BY_KEY[Sha256, CertId]: () = "service by key/";
     /// The newest certificate with each name.
     SERVICE_NAMES[String]: CertId = "service name/";
     /// The last certificate of each series.
@@ -47,4 +50,6 @@ rows! {
     /// By expiry: the certificates that a worker has requested for applications and workloads.
     DEPENDENTS[Slash<SpiffeId>, UnixTime, CertId]: () = "dependent/";
     DEPENDENTS_COUNTS[SpiffeId]: DayCount = "dependents count/";
+    /// Exists once a certificate was archived.
+    SERVED: Since = "served";
 }

@@ -35,7 +35,7 @@ pub(super) fn append_to_token(
     {
         return Ok(None);
     }
-    let row = SERIES.at(token_series_key(&account.token, request));
+    let row = SERIES.at(token_series_key(&account.token, &request.names, request.public_key.key_type()));
     let last = row.get(view)?;
     change_set.put(row, &cert);
     match last {

@@ -3,7 +3,7 @@
 use certus_pki::escape::shorten;
 use certus_pki::{Grant, NodeId, Reason, SpiffeId};
 
-use super::{ServiceHolder, WORKLOAD_RULES, WorkloadRule, live_service_certs, revoke_cert, workload_rules};
+use super::{ServiceHolder, WORKLOAD_RULES, WorkloadRule, revoke_cert, with_any_name, workload_rules};
 use crate::audit::ServiceEvent;
 use crate::decision::{self, Abort, ChangeSet, Refusal, ServiceRefusal, ServiceReply};
 use crate::journal::{self, CertOrigin};
@@ -98,7 +98,7 @@ pub fn remove_workload_rules(
         change_set.delete(WORKLOAD_RULES.at(rule.id()));
         suspensions::forget(change_set, Credential::Rule(rule.id()))?;
     }
-    for cert in live_service_certs(change_set.view, change_set.at)? {
+    for cert in with_any_name(change_set.view, [format!("workload/{workload}")], change_set.at)? {
         if let ServiceHolder::Workload { node, workload: own } = &cert.holder
             && own == workload
             && !left.iter().any(|rule| rule.matches(&node.id))

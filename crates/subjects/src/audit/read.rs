@@ -1,56 +1,33 @@
 //! Reads the audit log.
 
-use certus_pki::{Lifetime, Sha256, UnixTime};
+use certus_pki::{Sha256, UnixTime};
 
 use super::{AUDIT, AUDIT_HEAD, AuditRecord};
-use crate::cluster;
+use crate::cluster::{self, TimeCorrection};
 use crate::format::Document;
 use crate::store::{StoreError, View};
 use crate::tables::{Cursor, Page, page_of};
 
-/// A refusal does not advance the cluster's time. So the next leader's records can be earlier, by the difference of their clocks.
-const AUDIT_DISORDER_MAX: Lifetime = Lifetime::from_secs(60);
-
 /// Calls `each` for every change in the audit log, oldest first. Each time is adjusted for later clock corrections.
 ///
 /// The cost grows with the age of the cluster. Only migrations and the response to a compromise may call this; other
-/// decisions read the [`History`](crate::history::History).
+/// decisions read the [`History`](crate::history::History). Old routine records are missing: see `archive/entries.rs`.
 pub fn each_change(view: &dyn View, mut each: impl FnMut(AuditRecord)) -> Result<(), StoreError> {
     let corrections = cluster::time_corrections(view)?;
     for record in AUDIT.span().values(view) {
         let record = record?;
         if record.refused.is_none() {
-            let later = corrections.iter().filter(|correction| correction.audit > record.number);
-            let at = later.fold(record.at, |at, correction| at.min(correction.to));
+            let at = corrected_time(&corrections, &record);
             each(AuditRecord { at, ..record });
         }
     }
     Ok(())
 }
 
-/// Returns the cursor before the last `count` audit records; `None` if there are no more than that.
-pub fn before_last(view: &dyn View, count: u64) -> Result<Option<Cursor>, StoreError> {
-    let head = AUDIT_HEAD.get(view)?;
-    let before = head.map_or(0, |head| head.count).saturating_sub(count);
-    Ok((before > 0).then(|| after_audit_record(before)))
-}
-
-/// Returns a number of records at the start of the log that are all older than `since`, by binary search.
-pub fn audit_records_before(view: &dyn View, since: UnixTime) -> Result<u64, StoreError> {
-    let since = since.minus(AUDIT_DISORDER_MAX);
-    let (mut older, mut end) = (0, AUDIT_HEAD.get(view)?.map_or(0, |head| head.count));
-    // After a correction of the clock, later times stand before earlier ones.
-    if cluster::was_ahead_of(view, since)? {
-        return Ok(0);
-    }
-    while older < end {
-        let middle = (older + end).div_ceil(2);
-        match AUDIT.at(middle).get(view)?.is_some_and(|record| record.at < since) {
-            true => older = middle,
-            false => end = middle - 1,
-        }
-    }
-    Ok(older)
+/// Returns the time of a record, adjusted for later clock corrections.
+pub(crate) fn corrected_time(corrections: &[TimeCorrection], record: &AuditRecord) -> UnixTime {
+    let later = corrections.iter().filter(|correction| correction.audit > record.number);
+    later.fold(record.at, |at, correction| at.min(correction.to))
 }
 
 /// Returns the cursor after the audit record with this number.
@@ -70,7 +47,7 @@ pub fn audit_hash(record: &AuditRecord) -> Sha256 {
     Sha256::of(&record.encode())
 }
 
-/// Lists audit records, oldest first.
+/// Lists the audit records in the store, oldest first. Of the archived ones, it has only some.
 pub fn list_audit(
     view: &dyn View,
     after: Option<&Cursor>,

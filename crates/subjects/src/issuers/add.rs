@@ -144,7 +144,8 @@ fn remember_chains(change_set: &mut ChangeSet<'_>, former: &Certificate) -> Resu
     remember_issuer_cert(change_set, former);
     let root = ChainRoot { root_id: former.authority_key_id.clone().unwrap_or_default() };
     let issuer = former.key_hash();
-    for cert in apps::live_service_certs(change_set.view, change_set.at)? {
+    for cert in apps::each_live_service_cert(change_set.view, change_set.at)? {
+        let cert = cert?;
         let row = CHAIN_ROOTS.at(cert.cert);
         if cert.cert.issuer == issuer && !row.exists(change_set.view)? {
             change_set.put(row, &root);

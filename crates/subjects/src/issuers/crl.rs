@@ -9,7 +9,7 @@ use super::{
     ISSUER_CERTS, IssuerCert, IssuerPurpose, IssuerState, IssuerView, all_issuers, further_certs,
     issuer_certs, lost_with_distrusted, parse_stored,
 };
-use crate::apps::{CHAIN_ROOTS, SERVICE_CERTS, ServiceHolder, live_service_certs, service_cert};
+use crate::apps::{CHAIN_ROOTS, SERVICE_CERTS, ServiceHolder, each_live_service_cert, service_cert};
 use crate::limits::{LISTED_AFTER_EXPIRY, LOADED_WITHIN};
 use crate::nodes::{CERTS, revocations_from};
 use crate::roots::{
@@ -282,7 +282,8 @@ fn is_in_use(
     }
     // A root that is being replaced may be about to sign its last CRL.
     let can_wait = root_rotation(view)?.is_none_or(|rotation| rotation.replaced.is_none());
-    for cert in live_service_certs(view, now)? {
+    for cert in each_live_service_cert(view, now)? {
+        let cert = cert?;
         let chain_root = CHAIN_ROOTS.at(cert.cert).get(view)?;
         if chain_root.is_none_or(|chain| chain.root_id != root_id) {
             continue;

@@ -247,22 +247,12 @@ pub fn certs_by_serial(view: &dyn View, serial: &Serial) -> Result<Vec<CertRecor
     Ok(found)
 }
 
-/// Returns the first certificates whose serial matches `part`, at most `limit`. Only the first digits use the
-/// index: four of them select one in 65,536.
+/// Returns the first certificates whose serial matches `part`, at most `limit`.
 pub fn certs_like(view: &dyn View, part: &SerialPart, limit: usize) -> Result<Vec<CertRecord>, StoreError> {
     let mut found = Vec::new();
-    let digits = &part.begins;
     for issuer in issuers::node_issuers(view)? {
-        // Serials are written without leading zeros, so any length can match.
-        for width in (digits.len().next_multiple_of(2)..=2 * Serial::BYTES_MAX).step_by(2) {
-            let edges = [format!("{digits:0<width$}"), format!("{digits:f<width$}")];
-            let [Ok(from), Ok(to)] = edges.map(|edge| edge.parse::<Serial>()) else { continue };
-            for record in CERTS.under(issuer.key_hash).since(from).before(Nul(to)).values(view) {
-                found.extend(Some(record?).filter(|record| part.is_of(&record.cert.serial)));
-                if found.len() >= limit {
-                    break;
-                }
-            }
+        for row in CERTS.like(view, &issuer.key_hash, part).take(limit) {
+            found.push(row?.required(view)?);
         }
     }
     found.truncate(limit);

@@ -8,7 +8,7 @@ use certus_pki::{Feature, KeyType, Lifetime, PublicUrl};
 use super::Settings;
 use crate::cluster::ClusterState;
 use crate::format::Persist;
-use crate::limits::RECOVER_WITHIN_MAX;
+use crate::limits::{ARCHIVE_AFTER_MIN, RECOVER_WITHIN_MAX};
 
 /// A setting with its value. A change of the settings is a list of these.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
@@ -30,13 +30,15 @@ pub enum Setting {
     RecoverWithin(Lifetime) = 7,
     /// See [`Policy::forget_after`].
     ForgetAfter(Option<Lifetime>) = 8,
+    /// See [`Policy::archive_after`].
+    ArchiveAfter(Option<Lifetime>) = 9,
 }
 
 impl Setting {
     /// Returns the feature without which the log cannot record this value. A new setting has the feature of its release.
     pub fn feature(&self) -> Option<Feature> {
         match self {
-            Setting::RoleInSubject(false) => Some(Feature::SafeDefaults),
+            Setting::RoleInSubject(false) | Setting::ArchiveAfter(_) => Some(Feature::SafeDefaults),
             Setting::LeafLifetime(_)
             | Setting::IssuerLifetime(_)
             | Setting::OperatorLifetime(_)
@@ -62,32 +64,40 @@ impl Setting {
             Setting::PublicUrl(url) => ("url", or(url, "none")),
             Setting::RecoverWithin(within) => ("recover within", within.to_string()),
             Setting::ForgetAfter(after) => ("forget after", or(after, "never")),
+            Setting::ArchiveAfter(after) => ("archive after", or(after, "never")),
         }
     }
 }
 
 /// The settings that are not stored in another row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Persist)]
-#[record(kind = 0x23)]
+#[record(kind = 0x23, appended(archive_after))]
 pub struct Policy {
     /// The period after its expiry in which a worker's certificate can still be renewed.
     pub recover_within: Lifetime,
     /// The time from a worker's expiry until the worker is removed from the cluster; `None` if an operator
     /// does that.
     pub forget_after: Option<Lifetime>,
+    /// The age at which audit records and the records of expired certificates move to the archive; `None` if they stay.
+    pub archive_after: Option<Lifetime>,
 }
 
 impl Default for Policy {
     fn default() -> Policy {
-        Policy { recover_within: certus_pki::defaults::RECOVER_WITHIN, forget_after: None }
+        Policy {
+            recover_within: certus_pki::defaults::RECOVER_WITHIN,
+            forget_after: None,
+            archive_after: None,
+        }
     }
 }
 
 impl Policy {
     /// Returns the settings for the audit log. List an appended one only if it is set: replay must give the same records (I2).
     pub(crate) fn settings(self) -> Vec<Setting> {
-        let Policy { recover_within, forget_after } = self;
-        vec![Setting::RecoverWithin(recover_within), Setting::ForgetAfter(forget_after)]
+        let Policy { recover_within, forget_after, archive_after } = self;
+        let first = [Setting::RecoverWithin(recover_within), Setting::ForgetAfter(forget_after)];
+        first.into_iter().chain(archive_after.map(Some).map(Setting::ArchiveAfter)).collect()
     }
 
     /// Returns a setting that is out of bounds: its name, the allowed values, and its value.
@@ -95,6 +105,9 @@ impl Policy {
         let within = self.recover_within;
         if within > RECOVER_WITHIN_MAX {
             return Some(("time to renew after expiry", format!("at most {RECOVER_WITHIN_MAX}"), within));
+        }
+        if let Some(after) = self.archive_after.filter(|after| *after < ARCHIVE_AFTER_MIN) {
+            return Some(("time until records are archived", format!("at least {ARCHIVE_AFTER_MIN}"), after));
         }
         // A node that may still renew must not be deleted.
         let after = self.forget_after.filter(|after| *after < within)?;
@@ -141,6 +154,7 @@ impl Patched {
                 Setting::PublicUrl(value) => new.public_url = Some(value),
                 Setting::RecoverWithin(value) => new.policy.get_or_insert(policy).recover_within = value,
                 Setting::ForgetAfter(value) => new.policy.get_or_insert(policy).forget_after = value,
+                Setting::ArchiveAfter(value) => new.policy.get_or_insert(policy).archive_after = value,
             }
         }
         // The call `SetPolicy` repeats the policy to change the URL.

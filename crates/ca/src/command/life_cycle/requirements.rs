@@ -42,6 +42,7 @@ impl LifeCycleCommand {
             LifeCycleCommand::SetTimeBack { .. } => Some(Feature::TimeCorrection),
             LifeCycleCommand::EndStep { .. } | LifeCycleCommand::DoubtRoot { .. } => Some(Feature::Checklist),
             LifeCycleCommand::ConfirmRenewal { .. }
+            | LifeCycleCommand::Archive { .. }
             | LifeCycleCommand::ShareIssuerKey { .. }
             | LifeCycleCommand::DistrustIssuer { .. } => Some(Feature::SafeDefaults),
             LifeCycleCommand::HandOver { .. } => Some(Feature::HandOver),
@@ -106,6 +107,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::SetTimeBack { by, .. }
             | LifeCycleCommand::EndStep { by, .. }
             | LifeCycleCommand::ConfirmRenewal { by, .. }
+            | LifeCycleCommand::Archive { by, .. }
             | LifeCycleCommand::ShareIssuerKey { by, .. }
             | LifeCycleCommand::DistrustIssuer { by, .. }
             | LifeCycleCommand::FinishSoon { by, .. } => by,

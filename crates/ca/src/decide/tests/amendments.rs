@@ -52,7 +52,11 @@ fn an_amendment_keeps_what_it_does_not_name() {
             amend(&mut world, amendment.clone()).unwrap();
         }
         let view = &world.store;
-        let policy = Policy { recover_within: HOUR, forget_after: Some(Lifetime::from_hours(2400)) };
+        let policy = Policy {
+            recover_within: HOUR,
+            forget_after: Some(Lifetime::from_hours(2400)),
+            archive_after: None,
+        };
         assert_eq!(settings::policy(view).unwrap(), policy);
         let cluster = cluster::cluster_state(view).unwrap().unwrap();
         assert_eq!([Role::Worker, Role::Client].map(|role| cluster.lifetime_of(role)), [DAY, HOUR]);

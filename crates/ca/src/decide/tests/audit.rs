@@ -66,6 +66,6 @@ fn a_period_skips_only_older_records() {
     let all = certus_subjects::audit::list_audit(&world.store, None, 500).unwrap().items;
     for since in times {
         let older = all.iter().filter(|record| record.at < since).count() as u64;
-        assert_eq!(certus_subjects::audit::audit_records_before(&world.store, since).unwrap(), older);
+        assert_eq!(certus_subjects::archive::audit_records_before(&world.store, since).unwrap(), older);
     }
 }

@@ -176,7 +176,7 @@ fn i10_settings_an_adopted_ca_and_the_key_of_an_account_stay_withdrawn() {
     );
     run(
         &mut world,
-        Command::SetPolicy { policy: Policy { recover_within: hour, forget_after: None }, by: operator() },
+        Command::SetPolicy { policy: Policy { recover_within: hour, ..Policy::default() }, by: operator() },
     );
     run(&mut world, LifeCycleCommand::SetNodeSubject { has_role: true, by: operator() });
     run(&mut world, Command::DistrustAdoptedCa { by: operator() });

@@ -11,7 +11,10 @@ use crate::command::Command;
 use crate::tests::{World, id, identity, key, manager, operator, worker};
 
 fn set(recover_within: Lifetime, forget_after: Option<Lifetime>) -> Command {
-    Command::SetPolicy { policy: Policy { recover_within, forget_after }, by: operator() }
+    Command::SetPolicy {
+        policy: Policy { recover_within, forget_after, archive_after: None },
+        by: operator(),
+    }
 }
 
 fn use_policies(world: &mut World) {

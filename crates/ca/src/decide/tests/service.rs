@@ -1,5 +1,6 @@
 //! Services: tokens, ACME accounts, proofs of names, and certificates.
 
+mod archive;
 mod authorizations;
 mod indexes;
 mod life_cycle;

@@ -16,7 +16,7 @@ const GOLDEN: &str = include_str!("../../../tests/golden/policy.hex");
 #[test]
 fn the_encodings_have_not_changed() {
     let (recover_within, forget_after) = (Lifetime::from_days(30), Some(Lifetime::from_days(60)));
-    let policy = Policy { recover_within, forget_after };
+    let policy = Policy { recover_within, forget_after, archive_after: None };
     let cert = |number| CertId { issuer: digest(1), serial: Serial::from_random([number; 16]) };
     let (node, grant, by) = (operator(), Grant::Operate, operator());
     let late = Event::RenewedAfterExpiry { from: cert(2), cert: cert(3), expired_at: AT };

@@ -360,7 +360,7 @@ impl Comparison<'_> {
                     settings.insert("lifetimes and key type", record.at)
                 }
                 Event::PolicyChanged { .. } | Event::PolicySet(_) => {
-                    settings.insert("--recover-within and --forget-after", record.at)
+                    settings.insert("--recover-within, --forget-after and --archive-after", record.at)
                 }
                 Event::LifeCycle(
                     LifeCycleEvent::RootSigned { .. } | LifeCycleEvent::RootSignatureRemoved,

@@ -384,7 +384,8 @@ impl Cluster {
         let (leader, leads_since) = (self.world.keeper(), self.world.now());
         let (connected, waiting, directed, usage) = Default::default();
         let presence = Presence { leader, leads_since, connected, waiting, directed, usage };
-        let policy = certus_ca::Policy { forget_after: Some(HOUR), recover_within: HOUR };
+        let policy =
+            certus_ca::Policy { forget_after: Some(HOUR), recover_within: HOUR, archive_after: None };
         self.apply(Command::SetPolicy { policy, by: admin() }).unwrap();
         self.world.wait(time);
         for step in certus_ca::next_steps(&self.world.store, &presence, self.world.now()).unwrap() {

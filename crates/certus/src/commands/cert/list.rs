@@ -1,6 +1,7 @@
 //! `certus cert list`: lists issued certificates and their status.
 
 mod adopted;
+mod archived;
 mod ca_directory;
 mod order;
 mod services;
@@ -42,6 +43,9 @@ pub(crate) async fn run(context: &Context, list: List) -> Result<Exit, Diagnosti
     }
     if list.adopted {
         return adopted::show(context, &managers, now).await;
+    }
+    if let Some(name) = &list.archived {
+        return archived::show(context, &managers, name, now).await;
     }
     let selected = selection(&list);
     // The managers have an index for the default.

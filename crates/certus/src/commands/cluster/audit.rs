@@ -19,6 +19,8 @@ use serde::Serialize;
 struct ListEnd {
     /// The first entry that is missing or was changed; `None` if the log is as it was written.
     broken_at: Option<u64>,
+    /// The number of entries in files of the archive that the manager lacks.
+    absent: u64,
 }
 
 /// An entry as data.
@@ -86,15 +88,29 @@ pub(crate) async fn run(context: &Context, audit: ClusterAudit) -> Result<Exit, 
         listing.page(newest.make_contiguous(), data, row);
     }
     let shown = listing.shown();
-    let broken = chain.broken();
-    listing.end(&ListEnd { broken_at: broken.map(|broken| broken.number) }, || {
+    let (broken, absent) = (chain.broken(), chain.absent());
+    let end = ListEnd {
+        broken_at: broken.map(|broken| broken.number),
+        absent: absent.map_or(0, |absent| absent.count),
+    };
+    listing.end(&end, || {
         let entries = match shown {
             1 => "1 entry".to_owned(),
             _ => format!("{} entries", thousands(shown)),
         };
         broken.map_or_else(|| entries.clone(), |broken| format!("{entries}\n{broken}"))
     });
-    Ok(if broken.is_some() { Exit::Problems } else { Exit::Done })
+    // Older entries would not be shown if enough were found.
+    let absent = absent.filter(|_| audit.all || shown < audit.last);
+    if let Some(absent) = absent {
+        context.terminal.note(&format!("{absent}; {}", put_back(&managers)));
+    }
+    Ok(if broken.is_some() || absent.is_some() { Exit::Problems } else { Exit::Done })
+}
+
+/// Returns the hint for files of the archive that the manager lacks.
+pub(crate) fn put_back(managers: &ManagerClient) -> String {
+    format!("put them back into manager/archive at {}", managers.working().unwrap_or_default())
 }
 
 /// Prints `first`, then each new entry, until the output is closed or the user stops the command.

@@ -37,6 +37,9 @@ pub(crate) struct BackupData {
     tables: std::collections::BTreeMap<String, u64>,
     bytes: u64,
     sha256: String,
+    /// The files of the archive that it has, and those that it lacks.
+    archive_files: u64,
+    archive_absent: u64,
     absent_keys: Vec<AbsentKey>,
     /// What a restore needs because of them.
     restore_needs: Option<&'static str>,
@@ -56,6 +59,8 @@ impl BackupData {
             tables: backup.tables.clone(),
             bytes: backup.bytes,
             sha256: backup.sha256.clone(),
+            archive_files: backup.archive_files,
+            archive_absent: backup.archive_absent,
             absent_keys: backup.absent_keys.clone(),
             restore_needs: restore_needs(&backup.absent_keys),
         }
@@ -148,7 +153,7 @@ pub(crate) fn what(backup: &backup::Backup) -> String {
     )
 }
 
-/// Formats the keys that a backup does not contain, each after a line end, and what a restore then needs.
+/// Formats the archive of a backup and the keys that it does not contain, each after a line end, and what a restore then needs.
 pub(crate) fn lacks(backup: &backup::Backup) -> String {
     let line = |key: &AbsentKey| {
         let of = match key.of {
@@ -161,7 +166,15 @@ pub(crate) fn lacks(backup: &backup::Backup) -> String {
         format!("\nlacks     the key of {of}, {hash}: {}", key.uri.as_deref().unwrap_or("offline"))
     };
     let needs = restore_needs(&backup.absent_keys).map(|needs| format!("\nrestore   needs {needs}"));
-    backup.absent_keys.iter().map(line).chain(needs).collect()
+    let archive = match (backup.archive_files, backup.archive_absent) {
+        (0, 0) => None,
+        (files, 0) => Some(format!("\narchive   {}", count(files, "file"))),
+        (files, absent) => Some(format!(
+            "\nlacks     {absent} of the archive's {}, which the manager did not have or found damaged",
+            count(files + absent, "file")
+        )),
+    };
+    archive.into_iter().chain(backup.absent_keys.iter().map(line)).chain(needs).collect()
 }
 
 /// Returns what a restore needs instead of the keys that the backup lacks.

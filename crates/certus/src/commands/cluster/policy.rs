@@ -8,7 +8,7 @@ use certus_cli::context::Context;
 use certus_cli::output::format;
 use certus_cli::output::terminal::Exit;
 use certus_client::view::alarms;
-use certus_pki::{Diagnostic, Lifetime};
+use certus_pki::{Diagnostic, Lifetime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 
@@ -19,6 +19,8 @@ struct Report {
     recover_within_secs: u32,
     /// `None` if expired workers stay on record until an operator removes them.
     forget_after_secs: Option<u32>,
+    /// `None` if old records stay in the database.
+    archive_after_secs: Option<u32>,
     /// `None` if certificates have no CRL distribution point.
     url: Option<String>,
     /// The cluster's settings.
@@ -110,6 +112,7 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         forget_after_secs: set.forget_after.and_then(|after| after.0).map(Lifetime::secs),
         never_forgets: set.forget_after.is_some_and(|after| after.0.is_none()),
         public_url: set.url.map(|url| url.0.map(|url| url.to_string()).unwrap_or_default()),
+        archive_after_secs: set.archive_after.map(|after| after.0.map_or(0, |after| after.secs().max(1))),
         ..issuance.clone()
     };
     let is_changed = change != v1::SetSettingsRequest::default();
@@ -118,6 +121,11 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         match changed.policy.take() {
             Some(new) => policy = new,
             // A manager of 0.1.0 has ignored the policy.
+            None if change.archive_after_secs.is_some_and(|secs| secs > 0) => {
+                let why =
+                    Diagnostic::new(error_code::VERSIONS_DIFFER, "this manager's version has no archive");
+                return Err(after(needs_renewal, why.hint("upgrade all managers first")));
+            }
             None if change != issuance => {
                 let set = managers.set_policy(patched(policy, &change)).await;
                 policy = set.map_err(|why| after(needs_renewal, why))?;
@@ -144,11 +152,12 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         notified = managers.set_webhook(request).await.map_err(|why| after(is_changed, why))?;
         status.webhook = managers.status().await.ok().and_then(|status| status.webhook);
     }
-    let v1::Policy { recover_within_secs, forget_after_secs, public_url, .. } = policy;
+    let v1::Policy { recover_within_secs, forget_after_secs, archive_after_secs, public_url } = policy;
     let url = public_url.filter(|url| !url.is_empty());
     let report = Report {
         recover_within_secs,
         forget_after_secs,
+        archive_after_secs,
         url,
         settings: settings.as_ref().map(SettingsData::of),
         webhook: status.webhook.as_ref().map(WebhookData::of),
@@ -167,6 +176,12 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
                 format!("a worker can renew for {} after its certificate expired", Lifetime::from_secs(secs))
             }
         };
+        let archive = match archive_after_secs.map(Lifetime::from_secs) {
+            Some(after) => {
+                format!("audit entries and expired certificates move to the archive after {after}")
+            }
+            None => "never: the database keeps every audit entry and certificate".to_owned(),
+        };
         let url = match &report.url {
             Some(url) => format!("{url}, which new certificates contain"),
             None => "none: certificates contain no CRL URL".to_owned(),
@@ -174,6 +189,7 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         let lines = settings.iter().flat_map(settings_text).chain([
             ("recover", recover),
             ("forget", forget),
+            ("archive", archive),
             ("url", url),
             (
                 "webhook",
@@ -225,6 +241,7 @@ fn patched(policy: v1::Policy, change: &v1::SetSettingsRequest) -> v1::Policy {
             .or(policy.forget_after_secs)
             .filter(|_| !change.never_forgets),
         public_url: change.public_url.clone(),
+        archive_after_secs: None,
     }
 }
 

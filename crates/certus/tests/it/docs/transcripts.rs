@@ -138,6 +138,7 @@ pages! {
     admission: "admission.md";
     agent_certificates: "agent-certificates.md";
     agents: "agents.md";
+    archive: "archive.md";
     audit: "audit.md";
     backup: "backup.md", "openssl";
     certificates: "certificates.md";

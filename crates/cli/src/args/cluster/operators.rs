@@ -113,8 +113,11 @@ pub struct SetPolicy {
     #[arg(long, value_name = "TIME|never", value_parser = recover_within)]
     pub recover_within: Option<Lifetime>,
     /// How long after its certificate expires a worker is removed; with `never`, you remove workers yourself
-    #[arg(long, value_name = "TIME|never", value_parser = forget_after)]
-    pub forget_after: Option<ForgetAfter>,
+    #[arg(long, value_name = "TIME|never", value_parser = or_never)]
+    pub forget_after: Option<OrNever>,
+    /// Age at which audit entries and expired certificates move from the database to the archive; at least 7d
+    #[arg(long, value_name = "TIME|never", value_parser = or_never)]
+    pub archive_after: Option<OrNever>,
     /// Base URL of the managers' CRLs and OCSP responder, which new certificates contain
     #[arg(long, value_name = "http://HOST", value_parser = published_at)]
     pub url: Option<PublishedAt>,
@@ -133,12 +136,12 @@ fn recover_within(text: &str) -> Result<Lifetime, certus_pki::time::LifetimeErro
     if text == "never" { Ok(Lifetime::from_secs(0)) } else { text.parse() }
 }
 
-/// When expired workers are removed.
+/// A time; `None` for `never`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ForgetAfter(pub Option<Lifetime>);
+pub struct OrNever(pub Option<Lifetime>);
 
-fn forget_after(text: &str) -> Result<ForgetAfter, certus_pki::time::LifetimeError> {
-    if text == "never" { Ok(ForgetAfter(None)) } else { text.parse().map(Some).map(ForgetAfter) }
+fn or_never(text: &str) -> Result<OrNever, certus_pki::time::LifetimeError> {
+    if text == "never" { Ok(OrNever(None)) } else { text.parse().map(Some).map(OrNever) }
 }
 
 /// The address in new certificates; `None` if they have none.

@@ -25,7 +25,7 @@ async fn none_of_use(authority: &Arc<Authority>) -> Vec<(&'static str, String)> 
 }
 
 async fn status(api: &Api) -> Result<v1::ClusterStatus, ApiError> {
-    soon("a status", api.cluster(async |mut c| c.status(v1::StatusRequest {}).await)).await
+    soon("a status", api.cluster(async |mut c| c.status(v1::StatusRequest::default()).await)).await
 }
 
 async fn revoke(api: &Api) -> Result<v1::RevokeReply, ApiError> {

@@ -216,6 +216,7 @@ impl Cluster {
                 if let Some(cert) = self.adopted_in(&revoke.chain)? {
                     return Ok(Command::Revoke { target: certus_ca::Target::Cert(cert), reason, by });
                 }
+                self.require_unexpired(&revoke.chain)?;
                 LifeCycleCommand::RevokeChain { chain: revoke.chain.clone(), reason, by }
             }
             Kind::DistrustIssuer(digits) => {

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use certus_ca::NodeRecord;
 use certus_ca::store::{StoreError, View};
-use certus_ca::{Holder, NodeRecord, ServiceHolder};
 use certus_client::view::judgement::{self, State};
-use certus_pki::renewal::warning_by_hand_at;
+
 use certus_pki::{Certificate, Role, UnixTime};
 use certus_server_core::state::view::Connected;
 use certus_wire::traffic::serial_end;
 use certus_wire::v1;
+
+use crate::expiries::Expiries;
 
 /// The most periods in a request.
 const PERIODS_MAX: usize = 64;
@@ -21,6 +23,7 @@ pub(super) fn read(
     view: &dyn View,
     ends: &[i64],
     connected: &Connected,
+    others: &Expiries,
     now: UnixTime,
 ) -> Result<v1::OutlookReply, StoreError> {
     let ends = &ends[..ends.len().min(PERIODS_MAX)];
@@ -57,9 +60,9 @@ pub(super) fn read(
             }
         }
     }
-    for holder in certus_ca::holders_except_nodes(view, now)? {
-        if let Some((kind, not_after, renew_by)) = expiry_of(view, &holder)? {
-            count(kind, not_after, is_late(not_after, renew_by), &|| holder.name());
+    for (kind, of_kind) in others.get(view, now)?.iter() {
+        for (not_after, renew_by) in of_kind.times.iter().filter(|(not_after, _)| now <= *not_after) {
+            count(kind, *not_after, is_late(*not_after, *renew_by), &|| of_kind.first.clone());
         }
     }
     let mut add = |kind, at, name: &dyn Fn() -> String| count(kind, at, false, name);
@@ -107,31 +110,5 @@ fn expiry_of_node(
         _ => certus_ca::cert(view, &node.newest)?
             .filter(|cert| cert.revoked.is_none())
             .map(|cert| cert.not_after),
-    })
-}
-
-/// Returns the kind of a certificate that is no node's, its expiry, and when its renewal is late; `None` if lists leave
-/// it out.
-fn expiry_of(
-    view: &dyn View,
-    holder: &Holder,
-) -> Result<Option<(&'static str, UnixTime, UnixTime)>, StoreError> {
-    Ok(match holder {
-        Holder::Node(..) => None,
-        Holder::Service(cert) if certus_ca::has_successor(view, cert)? => None,
-        Holder::Service(cert) => Some(match cert.holder {
-            ServiceHolder::Manual { .. } => {
-                ("manual", cert.not_after, warning_by_hand_at(cert.issued_at, cert.not_after))
-            }
-            ServiceHolder::Program { .. } | ServiceHolder::Workload { .. } => {
-                ("program", cert.not_after, cert.due_at())
-            }
-            ServiceHolder::Account { .. } | ServiceHolder::Pod { .. } | ServiceHolder::Manager(_) => {
-                ("service", cert.not_after, cert.due_at())
-            }
-        }),
-        Holder::Adopted(cert) => {
-            Some(("adopted", cert.not_after, warning_by_hand_at(cert.issued_at, cert.not_after)))
-        }
     })
 }

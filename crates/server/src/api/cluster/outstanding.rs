@@ -32,7 +32,7 @@ impl Cluster {
         let gate = &self.context.issuance.gate;
         let catalogue = self.context.revocation_lists.last_catalogue();
         let lists_awaited = gate.awaited(connected, catalogue.as_ref().map_or(&[], |all| &all.cas)).await;
-        let programs_away = gate.programs_away(connected)?;
+
         let adopted_lists_due = self.context.revocation_lists.adopted_due().unwrap_or_default();
         let waiting: Vec<&v1::Waiting> = waiting.iter().filter(|one| one.approved_by.is_empty()).collect();
         let state = &self.context.state;
@@ -59,7 +59,7 @@ impl Cluster {
             suspended_accounts: Some(names(&found.suspended_accounts, ToString::to_string)),
             lists_awaited: Some(names(&lists_awaited, Clone::clone)),
             adopted_lists_due: Some(names(&adopted_lists_due, Clone::clone)),
-            programs_away: Some(names(&programs_away, Clone::clone)),
+            programs_away: None,
             retiring: retiring(issuers),
             due_by_hand: found.due_by_hand.len() as u64,
             first_due_by_hand,
@@ -69,6 +69,12 @@ impl Cluster {
             suspended_rules: Some(names(&found.suspended_rules, ToString::to_string)),
         };
         Ok((outstanding, checklist_to_wire(steps)))
+    }
+
+    /// Returns the programs and workloads whose workers are not connected.
+    pub(super) async fn programs_away(&self) -> Result<v1::Names, Status> {
+        let connected = self.context.view.connected_everywhere().await;
+        Ok(names(&self.context.issuance.gate.programs_away(&connected)?, Clone::clone))
     }
 
     /// Ends a step of the checklist, and returns the remaining ones.

@@ -294,6 +294,19 @@ impl Cluster {
         Ok(None)
     }
 
+    /// Refuses to revoke an expired certificate that is not on record.
+    pub(super) fn require_unexpired(&self, chain: &[Vec<u8>]) -> Result<(), Status> {
+        let leaf = chain.first().and_then(|der| Certificate::from_der(der).ok());
+        let Some(leaf) = leaf.filter(|leaf| leaf.not_after < self.context.state.now()) else { return Ok(()) };
+        let message = "this certificate has expired and is not in the database, so nothing was revoked";
+        let hint = "it may be archived. If its key was stolen and is still in use, revoke a valid certificate with that key";
+        Err(refuse(
+            Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, message)
+                .fact("expired", leaf.not_after)
+                .hint(hint),
+        ))
+    }
+
     /// Refuses to revoke an operator who may do more than the caller.
     fn refuse_stronger(&self, node: &NodeRecord, by: &SpiffeId) -> Result<(), Status> {
         let has = self.grant_of(by, node.grant)?;

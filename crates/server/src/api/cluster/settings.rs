@@ -226,6 +226,7 @@ fn read_patch(request: &v1::SetSettingsRequest) -> Result<Vec<Setting>, Status> 
         time(request.recover_within_secs).map(Setting::RecoverWithin),
         time(request.forget_after_secs).map(Some).map(Setting::ForgetAfter),
         request.never_forgets.then_some(Setting::ForgetAfter(None)),
+        request.archive_after_secs.map(unless_zero).map(Setting::ArchiveAfter),
     ];
     Ok(settings.into_iter().flatten().collect())
 }
@@ -234,6 +235,7 @@ pub(super) fn policy_to_wire(policy: Policy, cluster: &ClusterState) -> v1::Poli
     v1::Policy {
         recover_within_secs: policy.recover_within.secs(),
         forget_after_secs: policy.forget_after.map(Lifetime::secs),
+        archive_after_secs: policy.archive_after.map(Lifetime::secs),
         public_url: Some(cluster.urls.current.as_ref().map(ToString::to_string).unwrap_or_default()),
     }
 }

@@ -100,6 +100,7 @@ impl Removal {
         let until = Instant::now() + DONE_WITHIN;
         let since = self.managers.state.now().minus(CLOCK_SKEW_MAX);
         if !compromised {
+            self.require_archive_copied(node).await?;
             // Wait for the last CRLs of the manager's issuers.
             self.lists.settle().await;
         }
@@ -151,6 +152,19 @@ impl Removal {
                 }
             }
         }
+    }
+
+    /// Fails while the other managers are copying the archive from `node`, whose directory is deleted after its removal.
+    async fn require_archive_copied(&self, node: &SpiffeId) -> Result<(), StateError> {
+        if !self.managers.state.read(|view| certus_ca::archive::has_only_copy(view, node))?
+            || self.managers.poll().await?.away.iter().any(|away| away.node == *node)
+        {
+            return Ok(());
+        }
+        let message =
+            format!("the other managers have not yet copied the archive from {node}: nothing was changed");
+        let hint = "repeat the command in a moment; the other managers log each file that they store";
+        Err(StateError::Explained(Diagnostic::new(error_code::UNAVAILABLE, message).hint(hint)))
     }
 
     /// Fails if the removal of `node` would lack a majority. For dry runs.

@@ -117,7 +117,7 @@ async fn issuers_of_both_kinds_follow_the_url() {
     let account = account_at(&cluster, cluster.manager()).await;
     let api = cluster.operator().api();
     for (worker, url) in [("web-1", "http://ca.internal"), ("web-2", "")] {
-        let status = api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await.unwrap();
+        let status = api.cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await.unwrap();
         let policy = v1::Policy { public_url: Some(url.to_owned()), ..status.policy.unwrap() };
         api.cluster(async |mut c| c.set_policy(policy).await).await.unwrap();
         let of_service = obtain(&account, "web.apps.internal").await.unwrap().chain.remove(1);

@@ -128,6 +128,7 @@ fn effect(call: &str) -> Effect {
         | "Cluster/Enforcement"
         | "Cluster/ListManagers"
         | "Cluster/ListAudit"
+        | "Cluster/SearchArchive"
         | "Cluster/ListWaiting"
         | "Cluster/ListAccounts"
         | "Cluster/ListRestored"
@@ -198,6 +199,7 @@ fn effect(call: &str) -> Effect {
         | "Quorum/FlowsHere"
         | "Quorum/ReportHere"
         | "Quorum/Outbox"
+        | "Quorum/ReadSegment"
         | "Quorum/FollowDirectory"
         | "Quorum/DrainHere"
         | "Quorum/Redeem" => Effect::Other,
@@ -337,7 +339,7 @@ async fn a_certificate_of_another_cluster_is_refused_in_the_handshake() {
     let key = PrivateKey::from_pkcs8_der(&leaf.key_pkcs8_der).ok().unwrap();
     let bundle = Bundle::clone(cluster.operator().credentials().current().bundle());
     let stranger = Operator::new(&key, leaf.chain_der, bundle, cluster.address());
-    let refused = stranger.api().cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
+    let refused = stranger.api().cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await;
     let error: ApiError = refused.err().unwrap();
     assert_eq!(error.explain().code, error_code::PEER_REJECTED_US, "{error:?}");
 }

@@ -30,7 +30,7 @@ impl World {
     async fn client_without_replies(&self) -> Api {
         self.proxy.set(ProxyMode::Forward);
         let api = Api::new(self.both(), self.cluster.operator().credentials());
-        api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await.unwrap();
+        api.cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await.unwrap();
         assert_eq!(api.working(), Some(self.proxy.address()));
         self.proxy.set(ProxyMode::HoldReplies);
         api

@@ -87,7 +87,7 @@ async fn i10_credentials_issued_by_a_compromised_manager_are_revoked() {
     let own = key();
     let joined = join(&address.to_string(), &token, Role::Client, &client, &own, &now).await.unwrap();
     let spy = Operator::new(&own, joined.chain, joined.bundle, address);
-    let status = async || spy.api().cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
+    let status = async || spy.api().cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await;
     assert!(status().await.is_ok());
     let token = forge_token(&cluster, bad, Role::Manager, "m9", bad.identity()).await;
 

@@ -153,7 +153,8 @@ async fn i10_a_compromised_manager_is_refused_and_its_leaf_certificates_are_repl
 
     // Its credentials are refused everywhere.
     let refused = certus_node::Api::new(vec![cluster.manager().address().to_string()], away);
-    let refused = refused.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await.unwrap_err();
+    let refused =
+        refused.cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await.unwrap_err();
     assert_eq!(refused.explain().code, error_code::PEER_REJECTED_US, "{refused:?}");
     assert!(remove(&cluster, "m2", true).await.unwrap().removed_at.is_some());
     cluster.stop_other("m2").await;

@@ -122,8 +122,11 @@ async fn a_renewal_directive_is_carried_out_at_once() {
     let node = cluster.worker("web-1").await;
     let serial = serial_of(&node);
     eventually("the node has a watch stream", async || {
-        let status =
-            cluster.operator().api().cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
+        let status = cluster
+            .operator()
+            .api()
+            .cluster(async |mut c| c.status(v1::StatusRequest::default()).await)
+            .await;
         !status.unwrap().connected.is_empty()
     })
     .await;

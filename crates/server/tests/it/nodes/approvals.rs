@@ -176,8 +176,11 @@ const KEYS: usize = 40;
 async fn i6_a_flood_of_logins_holds_up_no_join_and_writes_nothing() {
     let cluster = Cluster::start().await;
     let status = async || {
-        let asked =
-            cluster.operator().api().cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
+        let asked = cluster
+            .operator()
+            .api()
+            .cluster(async |mut c| c.status(v1::StatusRequest::default()).await)
+            .await;
         asked.unwrap()
     };
     // The last entry that a new manager writes by itself.

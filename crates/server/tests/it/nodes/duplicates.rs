@@ -6,7 +6,8 @@ use certus_testkit::cluster::{Cluster, eventually};
 use certus_wire::v1;
 
 async fn copied(cluster: &Cluster) -> Vec<v1::Copied> {
-    let status = cluster.operator().api().cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
+    let status =
+        cluster.operator().api().cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await;
     status.unwrap().copied
 }
 

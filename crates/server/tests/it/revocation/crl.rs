@@ -61,7 +61,7 @@ async fn every_manager_has_the_lists_of_all_cas_also_when_one_is_away() {
     eventually("the others notice", async || {
         let request = v1::RevokeRequest { name: "nobody".into(), reason: 0 };
         let _ = managers[1].cluster(async |mut c| c.revoke(request).await).await;
-        managers[1].cluster(async |mut c| c.status(v1::StatusRequest {}).await).await.is_ok()
+        managers[1].cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await.is_ok()
     })
     .await;
     let reply = revoke(&cluster, "web-2").await;

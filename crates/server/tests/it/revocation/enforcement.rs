@@ -12,7 +12,8 @@ async fn revoke(cluster: &Cluster, name: &str) -> v1::RevokeReply {
 }
 
 async fn connected(cluster: &Cluster) -> usize {
-    let status = cluster.operator().api().cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
+    let status =
+        cluster.operator().api().cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await;
     status.unwrap().connected.len()
 }
 

@@ -44,7 +44,7 @@ pub(crate) fn roots_of(node: &Node) -> Vec<Sha256> {
 
 async fn status(cluster: &Cluster) -> v1::ClusterStatus {
     let api = cluster.operator().api();
-    api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await.unwrap()
+    api.cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await.unwrap()
 }
 
 /// Takes the root's key offline, and returns it.

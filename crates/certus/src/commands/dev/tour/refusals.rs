@@ -98,7 +98,7 @@ pub(super) async fn posing_as_manager(tour: &TourState) -> Result<String, Diagno
     let stored = tour.cluster.home.require_identity()?;
     let operator = Identity::new(&stored.key, stored.chain)?;
     let api = Api::new(vec![address], credentials(Some(operator), tour.bundle().await?));
-    let called = api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
+    let called = api.cluster(async |mut c| c.status(v1::StatusRequest::default()).await).await;
     let refused = called.as_ref().err().map(|error| error.explain().code);
     if refused != Some(error_code::NOT_ALLOWED) && refused != Some(error_code::NOT_A_MANAGER) {
         let actual = refused.map_or_else(|| "an answer".to_owned(), |code| code.to_string());

@@ -159,6 +159,7 @@ pub(super) fn nodes(book: &Book) {
     ask("certus cluster clock", &["cluster", "clock"]);
     ask("certus cluster clock --accept", &["cluster", "clock", "--accept"]);
     ask("certus cert list", &["cert", "list", "--all"]);
+    ask("certus cert list --archived", &["cert", "list", "--archived"]);
     ask("certus node info", &["node", "info", "away"]);
     ask("certus cluster operators create", &["cluster", "operators", "create", "--data-dir", "m1"]);
 
