@@ -46,7 +46,7 @@ const SERVICES: [&str; 20] = [
 ];
 /// Further services are named after those, with this in front.
 const REGIONS: [&str; 4] = ["", "eu-", "us-east-internal-", "asia-"];
-const PAGES: [&str; 14] = [
+pub(crate) const PAGES: [&str; 14] = [
     "/",
     "/map",
     "/map?by=node",
@@ -195,14 +195,14 @@ fn traffic(number: usize, count: usize) -> v1::Traffic {
     }
 }
 
-fn certus(dir: &Path) -> Result<Command, Failure> {
+pub(crate) fn certus(dir: &Path) -> Result<Command, Failure> {
     let mut command = Command::new(cluster::certus()?);
     command.env("CERTUS_HOME", dir.join("home")).current_dir(dir).stderr(Stdio::null());
     Ok(command)
 }
 
 /// Starts a dashboard, and returns its link with the loopback address.
-fn dashboard(dir: &Path) -> Result<(Child, String), Failure> {
+pub(crate) fn dashboard(dir: &Path) -> Result<(Child, String), Failure> {
     let mut process = certus(dir)?.args(["dashboard", "--port", "0"]).stdout(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(process.stdout.take().ok_or("no output")?).lines().map_while(Result::ok);
     let link = lines.find(|line| line.contains("//127.0.0.1:")).ok_or("no link")?.trim().to_owned();
@@ -210,7 +210,7 @@ fn dashboard(dir: &Path) -> Result<(Child, String), Failure> {
 }
 
 /// Opens the link, and returns a function that fetches a page and returns its milliseconds.
-fn browser(link: &str) -> Result<impl Fn(&str) -> Result<f64, Failure>, Failure> {
+pub(crate) fn browser(link: &str) -> Result<impl Fn(&str) -> Result<f64, Failure>, Failure> {
     let (host, enter) = link.trim_start_matches("http://").split_once('/').ok_or("no path")?;
     let get = move |path: &str, cookie: &str| -> Result<String, Failure> {
         let mut stream = TcpStream::connect(host)?;

@@ -23,12 +23,14 @@ mod replicated;
 mod returning;
 mod revocation;
 mod rotations;
+mod scale;
 mod services;
 mod sign;
 mod table;
 mod watchers;
 mod weight;
 mod workloads;
+mod year;
 
 use common::Failure;
 
@@ -56,12 +58,14 @@ const BENCHES: &[(&str, Bench)] = &[
     ("returning", returning::main),
     ("revocation", revocation::main),
     ("rotations", rotations::main),
+    ("scale", scale::main),
     ("services", services::main),
     ("sign", sign::main),
     ("table", table::main),
     ("watchers", watchers::main),
     ("weight", weight::main),
     ("workloads", workloads::main),
+    ("year", year::main),
 ];
 
 fn main() -> Result<(), Failure> {

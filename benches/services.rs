@@ -60,7 +60,7 @@ pub(crate) fn main() -> Result<(), Failure> {
     })
 }
 
-async fn token(channel: Channel, service: &str) -> Result<JoinToken, Failure> {
+pub(crate) async fn token(channel: Channel, service: &str) -> Result<JoinToken, Failure> {
     let sans = vec![service.parse::<ServiceName>()?.san().to_string()];
     let request = v1::CreateTokenRequest {
         role: "worker".into(),
@@ -175,7 +175,7 @@ async fn cost(ends: &[Child], clients: usize, reconnects: bool) -> Result<f64, F
     Ok((cpu()? - before) * 1e6 / f64::from(made))
 }
 
-fn report(service: usize, replica: usize, is_up: bool) -> v1::WatchReport {
+pub(crate) fn report(service: usize, replica: usize, is_up: bool) -> v1::WatchReport {
     let offered = v1::Replica {
         service: format!("s{service}"),
         address: format!("10.0.0.{replica}:9443"),

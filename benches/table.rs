@@ -47,6 +47,8 @@ const SECTIONS: [(&str, &[&str]); 4] = [
             "returning",
             "dashboard",
             "dashboard --hanging",
+            "scale",
+            "year",
         ],
     ),
     ("Waits and idle memory", &["failover", "revocation", "workloads", "weight", "programs"]),

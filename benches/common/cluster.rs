@@ -102,6 +102,8 @@ impl Cluster {
         let (cluster, manager, operator) = ("bench".parse()?, "m1".parse()?, "op".parse()?);
         let mut options = InitOptions::new(cluster, dir.join("m1"), address, manager, operator);
         options.leaf_lifetime = leaf_lifetime;
+        // One issuer signs a whole simulated year.
+        options.issuer_lifetime = options.issuer_lifetime.max(Lifetime::from_secs(leaf_lifetime.secs() * 6));
         let InitResult { operator, .. } = init_cluster(&options, clock).await?;
         let bundle = Arc::new(Bundle::clone(&operator.bundle));
         let identity = Identity::new(&operator.key, operator.chain.clone())?;

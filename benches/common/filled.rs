@@ -8,11 +8,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use certus_ca::{Command, CreateToken, IssueDecision, JoinRequest};
+use certus_ca::{
+    Command, CreateToken, IssueDecision, JoinRequest, RenewRequest, ServiceCommand, ServiceDecision,
+    ServiceHolder, ServiceProfile, ServiceRequest,
+};
 use certus_node::system_clock;
 use certus_pki::key::{PublicKey, SigningError};
 use certus_pki::{
-    Grant, Issuer, JoinToken, Lifetime, NodeId, PrivateKey, Role, Serial, Sha256, Signer, SpiffeId, UnixTime,
+    Grant, Issuer, JoinToken, Lifetime, NodeId, NodeSubject, PrivateKey, Role, Serial, Sha256, Signer,
+    SpiffeId, UnixTime,
 };
 use certus_raft::Replica;
 use certus_raft::storage::Storage;
@@ -60,16 +64,16 @@ pub(crate) async fn fill(dir: &Path, count: usize) -> Result<Cluster, Failure> {
 }
 
 /// Writes to the log of a manager that does not run.
-pub(super) struct Filler {
-    pub(super) replica: Replica<CaMachine>,
+pub(crate) struct Filler {
+    pub(crate) replica: Replica<CaMachine>,
     issuer: Issuer,
     stand_in: StandIn,
-    pub(super) operator: SpiffeId,
+    pub(crate) operator: SpiffeId,
 }
 
 impl Filler {
     /// Opens the log of the first manager. Its entries get the time in `now`.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         cluster: &Cluster,
         operator: SpiffeId,
         now: Arc<AtomicI64>,
@@ -85,7 +89,7 @@ impl Filler {
     }
 
     /// Creates a token for `uses` nodes, and returns the hash of its secret.
-    pub(super) async fn token(&self, batch: usize, uses: usize) -> Result<Sha256, Failure> {
+    pub(crate) async fn token(&self, batch: usize, uses: usize) -> Result<Sha256, Failure> {
         let root = certus_ca::all_roots(&self.replica.view()?)?.first().ok_or("no root")?.key_hash;
         let mut secret = [7; JoinToken::HALF];
         secret[..8].copy_from_slice(&u64::try_from(batch)?.to_be_bytes());
@@ -106,27 +110,19 @@ impl Filler {
         Ok(secret_hash)
     }
 
-    pub(super) async fn admit_all(
+    pub(crate) async fn admit_all(
         &self,
         numbers: &[usize],
         secret_hash: &Sha256,
         keys: &[PublicKey],
         at: i64,
     ) -> Result<(), Failure> {
-        for some in numbers.chunks(AT_ONCE) {
-            let mut commands = Vec::with_capacity(some.len());
-            for number in some {
-                let id: NodeId = format!("n{number:07}").parse()?;
-                let public_key = keys[number % keys.len()].clone();
-                let ask = JoinRequest { secret_hash: *secret_hash, role: Role::Worker, id, public_key };
-                commands.push(self.command(ask, *number, UnixTime::from_secs(at))?);
-            }
-            let proposals = commands.iter().map(|command| self.replica.propose(command));
-            for reply in futures_util::future::join_all(proposals).await {
-                reply??;
-            }
-        }
-        Ok(())
+        let join = |number: &usize| {
+            let (id, public_key) = (self.worker(*number)?.id, keys[number % keys.len()].clone());
+            let ask = JoinRequest { secret_hash: *secret_hash, role: Role::Worker, id, public_key };
+            self.command(ask, *number, UnixTime::from_secs(at))
+        };
+        self.propose_all(numbers.iter().map(join)).await
     }
 
     fn command(&self, ask: JoinRequest, number: usize, planned_at: UnixTime) -> Result<Command, Failure> {
@@ -134,19 +130,86 @@ impl Filler {
         let IssueDecision::New(plan) = planned else {
             return Err("the certificate is already on record".into());
         };
-        // In no order, like random serials, because the tables are ordered by them.
-        let digest = Sha256::of(&number.to_be_bytes());
-        let mut serial = [0; 16];
-        serial.copy_from_slice(&digest.as_bytes()[..16]);
-        serial[0] &= 0x7f;
         let der = self.issuer.sign_leaf(
-            certus_pki::NodeSubject::RoleAndId,
+            NodeSubject::RoleAndId,
             &plan,
-            Serial::from_random(serial),
+            serial(&number.to_be_bytes()),
             &self.stand_in,
         )?;
         Ok(Command::Admit { request: ask, planned_at, der })
     }
+
+    /// Returns the identity of the worker with this number.
+    pub(crate) fn worker(&self, number: usize) -> Result<SpiffeId, Failure> {
+        Ok(SpiffeId { role: Role::Worker, id: format!("n{number:07}").parse()?, ..self.operator.clone() })
+    }
+
+    pub(crate) fn manager(&self) -> Result<SpiffeId, Failure> {
+        Ok(SpiffeId { role: Role::Manager, id: "m1".parse()?, ..self.operator.clone() })
+    }
+
+    /// Proposes the commands in full log entries. Fails if one is refused.
+    pub(crate) async fn propose_all(
+        &self,
+        commands: impl Iterator<Item = Result<Command, Failure>>,
+    ) -> Result<(), Failure> {
+        let mut commands = commands.peekable();
+        while commands.peek().is_some() {
+            let some: Vec<Command> = commands.by_ref().take(AT_ONCE).collect::<Result<_, _>>()?;
+            for reply in
+                futures_util::future::join_all(some.iter().map(|one| self.replica.propose(one))).await
+            {
+                reply??;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the renewal of a node's certificate.
+    pub(crate) fn renewal(&self, node: SpiffeId, planned_at: UnixTime) -> Result<Command, Failure> {
+        let view = self.replica.view()?;
+        let from = certus_ca::node(&view, &node)?.ok_or("no such node")?.newest;
+        let request = RenewRequest { node, from, public_key: key()?.public_key().clone() };
+        let IssueDecision::New(plan) = certus_ca::plan_renew(&view, planned_at, &request)?? else {
+            return Err("the certificate is already on record".into());
+        };
+        let serial = serial(request.public_key.hash().as_bytes());
+        let der = self.issuer.sign_leaf(NodeSubject::RoleAndId, &plan, serial, &self.stand_in)?;
+        Ok(Command::Renew { request, planned_at, der })
+    }
+
+    /// Returns the issuance of a certificate for a workload on a worker, with a new key.
+    pub(crate) fn workload(
+        &self,
+        node: SpiffeId,
+        workload: NodeId,
+        planned_at: UnixTime,
+    ) -> Result<Command, Failure> {
+        let request = ServiceRequest {
+            holder: ServiceHolder::Workload { node, workload },
+            names: Vec::new(),
+            profile: ServiceProfile::Mutual,
+            public_key: key()?.public_key().clone(),
+            not_after: None,
+            replaces: None,
+        };
+        let ServiceDecision::New(plan) =
+            certus_ca::plan_service(&self.replica.view()?, planned_at, &request)??
+        else {
+            return Err("the certificate is already on record".into());
+        };
+        let serial = serial(request.public_key.hash().as_bytes());
+        let der = self.issuer.sign_cert(&plan, &request.public_key, serial, &self.stand_in)?;
+        Ok(Command::Service(ServiceCommand::Issue { request, planned_at, der, by: self.manager()? }))
+    }
+}
+
+/// Returns serials in no order, like random ones, because the tables are ordered by them.
+fn serial(seed: &[u8]) -> Serial {
+    let mut serial = [0; 16];
+    serial.copy_from_slice(&Sha256::of(seed).as_bytes()[..16]);
+    serial[0] &= 0x7f;
+    Serial::from_random(serial)
 }
 
 /// Has the public key of the issuer, and one signature for all certificates.

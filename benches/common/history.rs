@@ -68,7 +68,7 @@ async fn make(dir: &Path, count: usize) -> Result<Cluster, Failure> {
     let (mut cluster, operator) = Cluster::init_with(dir, Arc::new(move || begin), LEAF_LIFETIME).await?;
     let now = Arc::new(AtomicI64::new(begin.secs()));
     let filler = Filler::open(&cluster, operator.identity, now.clone()).await?;
-    let (feature, by) = (Feature::Services.name().to_owned(), manager_of(&filler)?);
+    let (feature, by) = (Feature::Services.name().to_owned(), filler.manager()?);
     // A new cluster may use it already.
     let _ = filler.replica.propose(&Command::UseFeature { feature, members: Vec::new(), by }).await?;
     let nodes = ROUNDS * CALLS;
@@ -85,10 +85,6 @@ async fn make(dir: &Path, count: usize) -> Result<Cluster, Failure> {
     cluster.run(0)?;
     cluster.wait_voters(1).await?;
     Ok(cluster)
-}
-
-fn manager_of(filler: &Filler) -> Result<SpiffeId, Failure> {
-    Ok(SpiffeId { role: Role::Manager, id: "m1".parse()?, ..filler.operator.clone() })
 }
 
 /// Admits a node with a token of its own.
@@ -109,7 +105,7 @@ async fn unit(filler: &Filler, number: usize, at: UnixTime, is_ended: bool) -> R
         CreateServiceToken { token, names, proven: true, ttl: LEAF_LIFETIME, uses: 2, by: by.clone() };
     let public_key = key()?.public_key().clone();
     let account =
-        ServiceCommand::CreateAccount { token, public_key, contacts: Vec::new(), by: manager_of(filler)? };
+        ServiceCommand::CreateAccount { token, public_key, contacts: Vec::new(), by: filler.manager()? };
     let mut commands = vec![
         Command::Revoke { target, reason: Reason::Unspecified, by: by.clone() },
         Command::Service(ServiceCommand::CreateToken(create)),
