@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use certus_ca::{AdmissionRule, BlockTarget, Command, Condition, LifeCycleCommand, ServiceCommand, Target};
 use certus_node::system_clock;
@@ -41,10 +41,12 @@ const QUESTIONS: &[&str] = &[
     "cert list --services --prefix h123#.",
     "cert list --expiring 1h",
     "cert list --revoked --limit 20",
+    "cert list --held-by worker --limit 20",
     "cert info h#.internal",
     "cert info n000000#",
     "cluster audit",
     "cluster audit --refused --since 1s",
+    "cluster audit --event service_certificate_issued",
     "token create",
     "block add worker/new-#",
     "workload allow new-# --on n0000001",
@@ -92,6 +94,8 @@ struct Costs {
     each: Vec<f64>,
     /// The percentage of a core.
     idle: f64,
+    /// Seconds of wall time for the first status of a root rotation, which reads every certificate.
+    first_in_rotation: f64,
     status_in_rotation: f64,
 }
 
@@ -118,6 +122,7 @@ pub(crate) fn main() -> Result<(), Failure> {
     .at_most(20.0)
     .print();
     Figure::new("the same during a root rotation", large.status_in_rotation, "ms").at_most(20.0).print();
+    Figure::new("wall time of the first status of that rotation", large.first_in_rotation, "s").print();
     if let Some((ratio, what, _, large)) = rows.iter().find(|(_, what, ..)| QUESTIONS.contains(what)) {
         let what = format!("the worst question at ten times the size: `{}`", what.replace('#', "1"));
         Figure::ratio(what, *ratio).at_most(1.5).being(**large, "ms").print();
@@ -154,8 +159,11 @@ fn measure(certs: usize, keeps: bool) -> Result<Costs, Failure> {
         std::io::stdin().read_line(&mut String::new())?;
     }
     run(dir.path(), "cluster root rotate")?;
+    let begin = Instant::now();
+    run(dir.path(), "cluster status")?;
+    let first_in_rotation = begin.elapsed().as_secs_f64();
     std::thread::sleep(SETTLE);
-    Ok(Costs { each, idle, status_in_rotation: cost("cluster status")? })
+    Ok(Costs { each, idle, first_in_rotation, status_in_rotation: cost("cluster status")? })
 }
 
 /// Returns the milliseconds of CPU of each thread of the manager. The sum for the process is rounded to ten.

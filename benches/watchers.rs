@@ -48,7 +48,7 @@ pub(crate) fn main() -> Result<(), Failure> {
 async fn drive() -> Result<(), Failure> {
     let (count, trials) = (number_of("--nodes", AIMED_AT)?, number_of("--trials", 40)?);
     let dir = cluster::on_disk()?;
-    let cluster = Arc::new(Cluster::start(dir.path(), 1).await?);
+    let cluster = Arc::new(Cluster::start_with(dir.path(), cluster::certus()?).await?);
     let channel = cluster.channel(cluster.members[0].address).await?;
     println!("load {}", common::load());
     let victims = Requests::make(channel.clone(), "victim", trials).await?;
@@ -142,7 +142,7 @@ async fn revoke(cluster: &Cluster, channel: Channel, count: usize, trials: usize
     }
     let p99 = quantile(took, 0.99);
     Figure::new(format!("{count} nodes: a revocation reaches all, p99"), p99, "s")
-        .at_most((count == AIMED_AT).then_some(2.0))
+        .at_most((count == AIMED_AT).then_some(0.5))
         .being(cpu * 1e3 / count as f64, "µs of CPU each")
         .print();
     Ok(p99)
@@ -160,6 +160,7 @@ async fn rotate(
     let (mut took, before) = (Vec::new(), cluster.cpu()?);
     let (mut rates, received) = (Vec::new(), RECEIVED.load(Ordering::Relaxed));
     for _ in 0..trials {
+        until_idle(cluster).await?;
         let (_, calm) = handshakes(cluster, &caller, tokio::time::sleep(CALM)).await?;
         let (begun, during) = handshakes(cluster, &caller, step(&mut client, Step::Begin, count)).await?;
         took.push(begun?);
@@ -197,6 +198,17 @@ async fn rotate(
             .print();
     }
     Ok(of(0.99))
+}
+
+/// Waits until the manager uses under a tenth of a core. After the end of a root, it verifies every connection again.
+async fn until_idle(cluster: &Cluster) -> Result<(), Failure> {
+    loop {
+        let before = cluster.cpu()?;
+        tokio::time::sleep(CALM).await;
+        if cluster.cpu()? - before < CALM.as_secs_f64() / 10.0 {
+            return Ok(());
+        }
+    }
 }
 
 /// Does one step of a root rotation. Returns the seconds until the last node has it.

@@ -1,4 +1,4 @@
-//! Makes a cluster with any number of certificates on record, through its log, in a minute or two.
+//! Makes a cluster with any number of certificates in the database, through its log, in a minute or two.
 //!
 //! Every certificate is a command like any other: planned, proposed in full log entries, decided and applied
 //! by the code that managers use. Only gRPC and the signature are omitted: the manager has the key of its
@@ -128,7 +128,7 @@ impl Filler {
     fn command(&self, ask: JoinRequest, number: usize, planned_at: UnixTime) -> Result<Command, Failure> {
         let planned = certus_ca::plan_join(&self.replica.view()?, planned_at, &ask)??;
         let IssueDecision::New(plan) = planned else {
-            return Err("the certificate is already on record".into());
+            return Err("the certificate is already in the database".into());
         };
         let der = self.issuer.sign_leaf(
             NodeSubject::RoleAndId,
@@ -171,7 +171,7 @@ impl Filler {
         let from = certus_ca::node(&view, &node)?.ok_or("no such node")?.newest;
         let request = RenewRequest { node, from, public_key: key()?.public_key().clone() };
         let IssueDecision::New(plan) = certus_ca::plan_renew(&view, planned_at, &request)?? else {
-            return Err("the certificate is already on record".into());
+            return Err("the certificate is already in the database".into());
         };
         let serial = serial(request.public_key.hash().as_bytes());
         let der = self.issuer.sign_leaf(NodeSubject::RoleAndId, &plan, serial, &self.stand_in)?;
@@ -196,7 +196,7 @@ impl Filler {
         let ServiceDecision::New(plan) =
             certus_ca::plan_service(&self.replica.view()?, planned_at, &request)??
         else {
-            return Err("the certificate is already on record".into());
+            return Err("the certificate is already in the database".into());
         };
         let serial = serial(request.public_key.hash().as_bytes());
         let der = self.issuer.sign_cert(&plan, &request.public_key, serial, &self.stand_in)?;

@@ -19,13 +19,13 @@ mod tests;
 mod views;
 
 pub use certus_subjects::apps::{
-    AccountChange, AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, OrderId, RuleId,
+    AccountChange, AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, HeldBy, OrderId, RuleId,
     ServiceAccount, ServiceCert, ServiceCertFilter, ServiceDecision, ServiceHolder, ServiceProfile,
     ServiceRequest, WorkloadRule, authorization, dependents_end, dependents_of, find_service_certs,
     has_lost_right, has_successor, live_service_certs, name_proof, open_service_account, plan_service,
     proven_by, serves_services, service_account, service_account_by_key, service_accounts, service_cert,
     service_cert_of_order, service_certs, service_certs_called, service_certs_meant_by, service_lifetime,
-    service_successor, workload_rules,
+    service_successor, with_any_name, workload_rules,
 };
 pub use certus_subjects::archive;
 pub use certus_subjects::audit::{

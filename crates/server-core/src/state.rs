@@ -1,7 +1,7 @@
 //! The cluster's state as this manager sees it.
 //!
 //! - Reading the tables and proposing commands: `replicated_state`, `forward`, `changes`, `features`,
-//!   `requester`, `fan_out`, `memo`.
+//!   `requester`, `fan_out`, `memo`, `survey`.
 //! - The other managers: `group`, `manager_clients`, `poll`, `contact`, `hurry`.
 //! - The connected nodes, which are never replicated: `presence`, `copies`, `rejected_nodes`, `reports`, `view`.
 //! - The check of a single manager's data: `older_data`.
@@ -26,4 +26,5 @@ pub mod rejected_nodes;
 pub mod replicated_state;
 pub mod reports;
 pub mod requester;
+pub mod survey;
 pub mod view;

@@ -1,20 +1,12 @@
-//! The expiries of the certificates that are no node's, for the outlook. Reading them takes a pass over all valid ones,
-//! so a large cluster uses the result for a while.
+//! The expiries of the certificates that are no node's, for the outlook. Reading them takes a pass over all valid ones.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Instant;
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{Holder, ServiceHolder};
 use certus_pki::UnixTime;
 use certus_pki::renewal::warning_by_hand_at;
-use parking_lot::Mutex;
-
-/// Up to this many certificates are read for every call.
-const ALWAYS_CURRENT: usize = 1_000;
-/// A pass over more is used for this many times its duration, so open dashboards take at most 1 % of a core.
-const USED_FOR_PASSES: u32 = 100;
+use certus_server_core::state::survey::Survey;
 
 /// The certificates of one kind.
 pub(crate) struct OfKind {
@@ -25,29 +17,11 @@ pub(crate) struct OfKind {
     pub(crate) times: Vec<(UnixTime, UnixTime)>,
 }
 
-type ByKind = BTreeMap<&'static str, OfKind>;
+pub(crate) type ByKind = BTreeMap<&'static str, OfKind>;
 
-/// The last large pass, and the end of its use.
-#[derive(Default)]
-pub(crate) struct Expiries(Mutex<Option<(Arc<ByKind>, Instant)>>);
+pub(crate) type Expiries = Survey<(), ByKind>;
 
-impl Expiries {
-    /// Callers wait for a pass that is under way.
-    pub(crate) fn get(&self, view: &dyn View, now: UnixTime) -> Result<Arc<ByKind>, StoreError> {
-        let mut last = self.0.lock();
-        if let Some((known, _)) = last.as_ref().filter(|(_, until)| Instant::now() < *until) {
-            return Ok(known.clone());
-        }
-        let begin = Instant::now();
-        let found = Arc::new(read(view, now)?);
-        let took = begin.elapsed();
-        let count: usize = found.values().map(|kind| kind.times.len()).sum();
-        *last = (count > ALWAYS_CURRENT).then(|| (found.clone(), begin + took * USED_FOR_PASSES));
-        Ok(found)
-    }
-}
-
-fn read(view: &dyn View, now: UnixTime) -> Result<ByKind, StoreError> {
+pub(crate) fn read(view: &dyn View, now: UnixTime) -> Result<ByKind, StoreError> {
     let mut kinds = ByKind::new();
     for holder in certus_ca::holders_except_nodes(view, now)? {
         let Some((kind, not_after, renew_by)) = expiry_of(view, &holder)? else { continue };

@@ -155,7 +155,7 @@ async fn presence(context: &ManagerContext, leads_since: UnixTime) -> Result<Pre
     Ok(Presence {
         leader: context.identity.clone(),
         leads_since,
-        usage: context.view.usage_of(&connected)?,
+        usage: context.state.read(|view| certus_server_core::state::view::usage_of(view, &connected))?,
         connected: connected.into_keys().map(std::sync::Arc::unwrap_or_clone).chain(managers).collect(),
         waiting: waiting.collect(),
         directed: BTreeSet::new(),

@@ -1809,6 +1809,9 @@ pub struct ListCertsRequest {
     /// Only certificates that expire at this time or later.
     #[prost(int64, optional, tag = "14")]
     pub expiring_after: ::core::option::Option<i64>,
+    /// With `services`: only those that a `service`, a `worker` or a `person` renews.
+    #[prost(string, tag = "15")]
+    pub held_by: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CertList {

@@ -7,7 +7,7 @@ mod tasks;
 
 use certus_pki::{Sha256, UnixTime};
 use certus_subjects::checklist::{self, Cause, OpenTask, Task, theft_below_former_root};
-use certus_subjects::nodes::Holder;
+
 use certus_subjects::roots::{self, CompanyState, RootSignature};
 use certus_subjects::store::{StoreError, View};
 use certus_subjects::{issuers, journal, managers, suspensions};
@@ -228,8 +228,7 @@ impl List<'_> {
     /// Adds the step that finishes a rotation. After a compromise (`theft`) the step is urgent.
     fn add_rotation(&mut self, outstanding: &Outstanding, theft: Option<Cause>) {
         let Some(finish_at) = outstanding.finish_at else { return };
-        let mut waits_for = Vec::from_iter(outstanding.finish_waits_for.iter().map(Holder::name));
-        waits_for.sort();
+        let mut waits_for = Vec::from_iter(&outstanding.finish_waits_for);
         waits_for.dedup();
         let after = if self.is_awaited { "after the external CA has answered, " } else { "" };
         let renew = match waits_for.is_empty() {

@@ -1,6 +1,7 @@
 //! Finds the effects of commands by comparing the state before and after them. No event has reporting code of its own.
 
 mod adopted;
+mod credentials;
 mod leftovers;
 mod roots;
 mod withdrawals;
@@ -9,7 +10,7 @@ mod written;
 use std::collections::BTreeSet;
 
 use certus_pki::{Role, SpiffeId, TokenId, UnixTime};
-use certus_subjects::apps::{self, ACCOUNTS, SUSPENDED_ACCOUNTS, WORKLOAD_RULES};
+use certus_subjects::apps;
 use certus_subjects::audit::AuditRecord;
 use certus_subjects::checklist::{self, Task};
 use certus_subjects::decision::{Refusal, separate_refusal};
@@ -21,11 +22,11 @@ use certus_subjects::journal;
 use certus_subjects::managers::MANAGERS;
 use certus_subjects::nodes::{self, Holder, HolderKind, NODES, REVOKED};
 use certus_subjects::roots::{ADOPTED_CA, ROOT_ROTATION, ROOT_SIGNATURES, ROOTS};
-use certus_subjects::rules::{self, ADMISSION_RULES, AdmissionRule};
+use certus_subjects::rules;
 use certus_subjects::store::{StoreError, View};
-use certus_subjects::suspensions::{self, Credential, Permit, Suspendable};
+use certus_subjects::suspensions::{Credential, Suspendable};
 use certus_subjects::tables::{Overlay, Rows, decode};
-use certus_subjects::tokens::{AnyToken, SERVICE_TOKENS, Selection, TOKENS};
+use certus_subjects::tokens::{AnyToken, Selection};
 
 use super::report::{Effects, Outcome, Report, Subject};
 use super::standing::{Acceptance, Standing, Standings};
@@ -83,12 +84,6 @@ impl Comparison<'_> {
             || after.has_written(ROOT_SIGNATURES.span())
             || after.has_written(ADOPTED_CA.span());
         let concerns_any = concerns_all || !suspects.operators.is_empty() || suspects.confirmed.is_some();
-        let concerns_accounts = concerns_any
-            || after.has_written(SERVICE_TOKENS.span())
-            || after.has_written(ACCOUNTS.span())
-            || after.has_written(SUSPENDED_ACCOUNTS.span())
-            || after.has_written(WORKLOAD_RULES.span())
-            || after.has_written(ADMISSION_RULES.span());
         let holders = match concerns_any || directed.is_some() {
             true => nodes::holders(self.before, self.now)?,
             false => self.written_holders()?,
@@ -105,9 +100,7 @@ impl Comparison<'_> {
         self.lost_certificates_of_revoked(commands)?;
         self.blocks(&suspects)?;
         self.changes_of_intruder(&suspects)?;
-        if concerns_accounts {
-            self.accounts_and_rules(&suspects)?;
-        }
+        self.accounts_and_rules(&suspects, concerns_any)?;
         self.authorities(&suspects, concerns_all)
     }
 
@@ -273,94 +266,6 @@ impl Comparison<'_> {
         let Some(token) = AnyToken::read(self.before, &token)? else { return Ok(false) };
         Ok(suspects.operators.contains(token.by())
             && nodes::grant_of(self.after, token.by())? < token.needed_grant())
-    }
-
-    fn tokens(&mut self) -> Result<(), StoreError> {
-        let mut tokens: Vec<AnyToken> = self.written(TOKENS)?.into_iter().map(AnyToken::Node).collect();
-        tokens.extend(self.written(SERVICE_TOKENS)?.into_iter().map(AnyToken::Service));
-        for token in tokens {
-            let credential = token.credential();
-            let was_open = suspensions::permits(self.before, credential, self.now)? == Permit::Open;
-            if was_open && suspensions::permits(self.after, credential, self.now)? != Permit::Open {
-                match token {
-                    AnyToken::Node(token) => {
-                        self.report.add(Subject::Token, Outcome::Closed, token.token, token.created_at)
-                    }
-                    AnyToken::Service(token) => {
-                        self.report.add(Subject::ServiceToken, Outcome::Closed, token.token, token.created_at)
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Reports the effects on the credentials that obtain certificates repeatedly: ACME accounts, and rules.
-    fn accounts_and_rules(&mut self, suspects: &Suspects) -> Result<(), StoreError> {
-        let mut all = Vec::new();
-        for account in apps::accounts(self.before)? {
-            let is_suspect = self.is_suspect_token(account.id.token, suspects)?;
-            let kind = (Suspendable::Accounts, Subject::Account);
-            all.push((
-                kind,
-                Credential::Account(account.id),
-                account.id.to_string(),
-                account.created_at,
-                is_suspect,
-            ));
-        }
-        for rule in apps::workload_rules(self.before, None)? {
-            let is_suspect = suspects.operators.contains(&rule.by)
-                && nodes::grant_of(self.after, &rule.by)? < certus_pki::Grant::Operate;
-            let kind = (Suspendable::WorkloadRules, Subject::Rule);
-            all.push((kind, Credential::Rule(rule.id()), rule.to_string(), rule.allowed_at, is_suspect));
-        }
-        for record in rules::admission_rules(self.before)? {
-            let is_suspect = suspects.operators.contains(&record.by);
-            let credential = Credential::Admission(AdmissionRule::id_of(&record.rule.name));
-            let kind = (Suspendable::AdmissionRules, Subject::AdmissionRule);
-            all.push((kind, credential, record.rule.name.to_string(), record.set_at, is_suspect));
-        }
-        for (kind, credential, name, created_at, is_suspect) in all {
-            if !self.other_incidents(kind, credential, &name, suspects)?
-                && let Some(outcome) = self.outcome_of(credential, created_at, is_suspect, suspects)?
-            {
-                self.report.add(kind.1, outcome, name, created_at);
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the outcome for an account or a rule. `is_suspect` is true if its creator is among `suspects`.
-    fn outcome_of(
-        &self,
-        credential: Credential,
-        created_at: UnixTime,
-        is_suspect: bool,
-        suspects: &Suspects,
-    ) -> Result<Option<Outcome>, StoreError> {
-        let was = suspensions::permits(self.before, credential, self.now)?;
-        let is_later = suspects.since.is_some_and(|since| created_at >= since);
-        let has_new_incident = suspects.is_compromise
-            && suspensions::open_incidents(self.after, credential)?
-                != suspensions::open_incidents(self.before, credential)?;
-        let is_left_out = matches!(credential, Credential::Rule(_))
-            && suspects
-                .confirmed
-                .as_ref()
-                .is_some_and(|confirmed| confirmed.kind == Suspendable::WorkloadRules);
-        Ok(match (was, suspensions::permits(self.after, credential, self.now)?) {
-            (Permit::Ended, _) => None,
-            (_, Permit::Ended) => Some(Outcome::Revoked),
-            (Permit::Suspended { .. }, Permit::Open) => Some(Outcome::Confirmed),
-            (_, Permit::Suspended { .. })
-                if was == Permit::Open || suspects.since.is_some() || has_new_incident || is_left_out =>
-            {
-                Some(Outcome::Suspended)
-            }
-            (_, Permit::Open) if is_later || is_suspect => Some(Outcome::Listed),
-            _ => None,
-        })
     }
 
     /// Reports the effects on issuers and revoked certificates, and what applications learn of them.

@@ -20,8 +20,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    fn may_be_in_use(&self, one: &Outdated, has_followed: bool) -> bool {
-        let cert = &one.cert;
+    fn may_be_in_use(&self, cert: &ServiceCert, has_followed: bool) -> bool {
         let is_program = matches!(cert.holder, ServiceHolder::Program { .. });
         let is_newest = cert.replaced_by.is_none();
         let Some(worker) = cert.holder.parent() else {
@@ -37,21 +36,34 @@ impl Usage {
     }
 }
 
-/// A valid certificate that chains only to the previous root.
-struct Outdated {
-    cert: ServiceCert,
-    /// True if the log says that the applications of the certificate's worker no longer need the previous root.
-    has_followed: bool,
+/// Returns the valid certificates that may be in use and that chain only to the previous root: those of applications by
+/// expiry, then those of nodes. A rotation does not finish by itself while there are any.
+pub fn finish_waits_for(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
+    let mut all = each_waited_for(view, usage, now)?.collect::<Result<Vec<_>, _>>()?;
+    all.sort_by_key(|holder| match holder {
+        Holder::Service(cert) => cert.not_after,
+        _ => UnixTime::from_secs(i64::MAX),
+    });
+    Ok(all)
 }
 
-/// Returns the valid certificates that may be in use and that chain only to the previous root. A rotation does not finish
-/// by itself while there are any.
-pub fn finish_waits_for(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
-    let in_use = outdated(view, now)?
-        .into_iter()
-        .filter(|candidate| usage.may_be_in_use(candidate, candidate.has_followed));
-    let nodes = Standings::read(view, now)?.nodes_below_former_root()?;
-    Ok(in_use.map(|candidate| Holder::Service(candidate.cert)).chain(nodes).collect())
+/// Reads the same certificates one by one, in no particular order.
+pub(super) fn each_waited_for(
+    view: &dyn View,
+    usage: &Usage,
+    now: UnixTime,
+) -> Result<impl Iterator<Item = Result<Holder, StoreError>>, StoreError> {
+    let (standings, followers) = (Standings::read(view, now)?, Followers::read(view)?);
+    let nodes = standings.nodes_below_former_root()?;
+    let if_waited_for = move |cert: ServiceCert| {
+        let has_followed = || cert.holder.parent().map_or(Ok(false), |worker| followers.has(worker));
+        let waits = is_outdated(&standings, &cert)? && usage.may_be_in_use(&cert, has_followed()?);
+        Ok(waits.then_some(Holder::Service(cert)))
+    };
+    let certs = apps::each_live_service_cert(view, now)?;
+    Ok(certs
+        .filter_map(move |cert| cert.and_then(&if_waited_for).transpose())
+        .chain(nodes.into_iter().map(Ok)))
 }
 
 /// Returns the connected workers whose applications no longer need the previous root, unless the log says so already.
@@ -60,36 +72,43 @@ pub(super) fn new_followers(
     usage: &Usage,
     now: UnixTime,
 ) -> Result<Vec<SpiffeId>, StoreError> {
-    let mut follows = BTreeMap::new();
-    for one in outdated(view, now)?.iter().filter(|candidate| !candidate.has_followed) {
-        if let Some(worker) = one.cert.holder.parent().filter(|worker| usage.reported.contains_key(worker)) {
-            *follows.entry(worker.clone()).or_insert(!usage.without_root.contains(worker)) &=
-                !usage.may_be_in_use(one, false);
+    let (standings, followers) = (Standings::read(view, now)?, Followers::read(view)?);
+    let mut new = Vec::new();
+    for worker in usage.reported.keys().filter(|worker| !usage.without_root.contains(worker)) {
+        if followers.has(worker)? {
+            continue;
+        }
+        let mut outdated = Vec::new();
+        for cert in apps::dependents(view, worker, now)? {
+            outdated.extend(is_outdated(&standings, &cert)?.then_some(cert));
+        }
+        if !outdated.is_empty() && !outdated.iter().any(|cert| usage.may_be_in_use(cert, false)) {
+            new.push(worker.clone());
         }
     }
-    Ok(follows.into_iter().filter_map(|(worker, follows)| follows.then_some(worker)).collect())
+    Ok(new)
 }
 
-fn outdated(view: &dyn View, now: UnixTime) -> Result<Vec<Outdated>, StoreError> {
-    let standings = Standings::read(view, now)?;
-    let signing = roots::signing_root(view)?.map(|root| root.key_id());
-    let mut found = Vec::new();
-    for cert in apps::each_live_service_cert(view, now)? {
-        let cert = cert?;
-        let chain = standings.chain_of(&cert)?;
-        // A manager replaces the certificate of its port by itself.
-        if chain.needs_former_root
-            && chain.acceptance == Acceptance::Accepted
-            && !matches!(cert.holder, ServiceHolder::Manager(_))
-        {
-            let row = cert.holder.parent().map(|worker| FOLLOWED_ROOTS.at(worker));
-            let followed = row.map(|row| row.get(view)).transpose()?.flatten();
-            found.push(Outdated {
-                cert,
-                has_followed: followed.is_some_and(|root| Some(root.root_id) == signing),
-            });
-        }
+/// Returns true if a valid certificate chains only to the previous root. A manager replaces that of its port by itself.
+fn is_outdated(standings: &Standings<'_>, cert: &ServiceCert) -> Result<bool, StoreError> {
+    let chain = standings.chain_of(cert)?;
+    Ok(chain.needs_former_root
+        && chain.acceptance == Acceptance::Accepted
+        && !matches!(cert.holder, ServiceHolder::Manager(_)))
+}
+
+/// The workers whose applications no longer need the previous root, as the log says.
+struct Followers<'a> {
+    view: &'a dyn View,
+    signing: Option<Vec<u8>>,
+}
+
+impl<'a> Followers<'a> {
+    fn read(view: &'a dyn View) -> Result<Followers<'a>, StoreError> {
+        Ok(Followers { view, signing: roots::signing_root(view)?.map(|root| root.key_id()) })
     }
-    found.sort_by_key(|one| one.cert.not_after);
-    Ok(found)
+
+    fn has(&self, worker: &SpiffeId) -> Result<bool, StoreError> {
+        Ok(FOLLOWED_ROOTS.at(worker).get(self.view)?.is_some_and(|root| Some(root.root_id) == self.signing))
+    }
 }

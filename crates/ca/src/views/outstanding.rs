@@ -9,7 +9,7 @@ use certus_subjects::store::{StoreError, View};
 use certus_subjects::suspensions::{self, Credential, Permit};
 use certus_subjects::{roots, rules};
 
-use super::finishing::{Usage, finish_waits_for};
+use super::finishing::{Usage, each_waited_for};
 use super::standing::{Acceptance, RenewReason, Standings};
 
 /// The unfinished parts of the life cycle.
@@ -17,8 +17,8 @@ use super::standing::{Acceptance, RenewReason, Standings};
 pub struct Outstanding {
     /// The time at which the root rotation is due to finish, if a rotation is unfinished.
     pub finish_at: Option<UnixTime>,
-    /// The certificate owners that this rotation waits for.
-    pub finish_waits_for: Vec<Holder>,
+    /// The name of each certificate that this rotation waits for, sorted.
+    pub finish_waits_for: Vec<String>,
     /// The certificates that ACME accounts have not renewed in time or that are no longer trusted. Earliest expiry first,
     /// and the expired ones last.
     pub overdue_services: Vec<Holder>,
@@ -44,69 +44,91 @@ const COUNTS_AFTER_EXPIRY: Lifetime = Lifetime::from_days(7);
 
 /// Returns the unfinished work at `now`.
 pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outstanding, StoreError> {
-    let mut found = Outstanding::default();
-    if let Some(rotation) = roots::root_rotation(view)?.filter(|rotation| rotation.replaced.is_some()) {
-        found.finish_at = Some(rotation.finish_at);
-        found.finish_waits_for = finish_waits_for(view, usage, now)?;
-    }
-    let standings = Standings::read(view, now)?;
-    let permit = |account| suspensions::permits(view, Credential::Account(account), now);
-    let certs = apps::possibly_due(view, now.minus(COUNTS_AFTER_EXPIRY), now, |issuer| {
-        standings.is_in_order(issuer)
-    })?;
-    let (expired, valid) = certs.split_at(certs.partition_point(|cert| cert.not_after < now));
-    // The status shows only the start of each list, and a week of expired certificates must not hide the next expiry.
-    for cert in valid.iter().chain(expired) {
-        let is_expected = match cert.holder {
-            ServiceHolder::Account { account, .. } => {
-                cert.replaced_by.is_none() && permit(account)? != Permit::Ended
-            }
-            ServiceHolder::Manual { .. } => !apps::has_successor(view, cert)?,
-            // Workers and managers report their own failures, and most pods are gone.
-            _ => false,
-        };
-        if !is_expected {
-            continue;
-        }
-        let holder = Holder::Service(cert.clone());
-        let standing = standings.of(&holder)?;
-        if standing.acceptance == Acceptance::Untrusted && cert.is_live(now) {
-            found.refused_services.push(holder.name());
-        }
-        if matches!(cert.holder, ServiceHolder::Manual { .. })
-            && standing.renew_now == Some(RenewReason::Requested)
-        {
-            found.outdated_chains.push(holder.name());
-        }
-        // No CRL can list this certificate's revocation, and only a person can replace the certificate.
-        let is_stranded = standing.issuer_retires && matches!(cert.holder, ServiceHolder::Manual { .. });
-        if cert.warns_at() < now || standing.acceptance == Acceptance::Untrusted || is_stranded {
-            match cert.holder {
-                ServiceHolder::Manual { .. } => found.due_by_hand.push(cert.clone()),
-                _ => found.overdue_services.push(holder),
+    Outstanding::without_certs(view, now)?.with_certs(view, usage, now)
+}
+
+impl Outstanding {
+    /// Returns the part that needs no application's certificate: the rotation, and the suspended credentials.
+    pub fn without_certs(view: &dyn View, now: UnixTime) -> Result<Outstanding, StoreError> {
+        let rotation = roots::root_rotation(view)?.filter(|rotation| rotation.replaced.is_some());
+        let mut found =
+            Outstanding { finish_at: rotation.map(|rotation| rotation.finish_at), ..Outstanding::default() };
+        found.suspended_rules = apps::workload_rules(view, None)?;
+        found.suspended_rules.retain(|rule| rule.suspended_at.is_some());
+        let rules = rules::admission_rules(view)?.into_iter();
+        found.suspended_admission_rules =
+            rules.filter(|rule| rule.suspended_at.is_some()).map(|record| record.rule.name).collect();
+        for account in apps::suspended_accounts(view)? {
+            if suspensions::permits(view, Credential::Account(account), now)? != Permit::Ended {
+                found.suspended_accounts.push(account);
             }
         }
-        found
-            .expired_services
-            .extend((cert.not_after < now && cert.replaced_by.is_none()).then(|| cert.clone()));
+        Ok(found)
     }
-    if !found.expired_services.is_empty() {
-        // An ACME client that was reinstalled has another account.
-        let others =
-            apps::with_any_name(view, found.expired_services.iter().flat_map(ServiceCert::all_names), now)?;
-        let served: BTreeSet<String> = others.iter().flat_map(ServiceCert::all_names).collect();
-        found.expired_services.retain(|cert| cert.all_names().any(|name| !served.contains(&name)));
-        found.expired_services.reverse();
-    }
-    found.suspended_rules = apps::workload_rules(view, None)?;
-    found.suspended_rules.retain(|rule| rule.suspended_at.is_some());
-    let rules = rules::admission_rules(view)?.into_iter();
-    found.suspended_admission_rules =
-        rules.filter(|rule| rule.suspended_at.is_some()).map(|record| record.rule.name).collect();
-    for account in apps::suspended_accounts(view)? {
-        if permit(account)? != Permit::Ended {
-            found.suspended_accounts.push(account);
+
+    /// Adds the certificates. During a rotation, that reads every valid one.
+    pub fn with_certs(
+        mut self,
+        view: &dyn View,
+        usage: &Usage,
+        now: UnixTime,
+    ) -> Result<Outstanding, StoreError> {
+        if self.finish_at.is_some() {
+            let names = each_waited_for(view, usage, now)?.map(|holder| Ok(holder?.name()));
+            self.finish_waits_for = names.collect::<Result<_, StoreError>>()?;
+            self.finish_waits_for.sort_unstable();
         }
+        let standings = Standings::read(view, now)?;
+        let permit = |account| suspensions::permits(view, Credential::Account(account), now);
+        let certs = apps::possibly_due(view, now.minus(COUNTS_AFTER_EXPIRY), now, |issuer| {
+            standings.is_in_order(issuer)
+        })?;
+        let (expired, valid) = certs.split_at(certs.partition_point(|cert| cert.not_after < now));
+        // The status shows only the start of each list, and a week of expired certificates must not hide the next expiry.
+        for cert in valid.iter().chain(expired) {
+            let is_expected = match cert.holder {
+                ServiceHolder::Account { account, .. } => {
+                    cert.replaced_by.is_none() && permit(account)? != Permit::Ended
+                }
+                ServiceHolder::Manual { .. } => !apps::has_successor(view, cert)?,
+                // Workers and managers report their own failures, and most pods are gone.
+                _ => false,
+            };
+            if !is_expected {
+                continue;
+            }
+            let holder = Holder::Service(cert.clone());
+            let standing = standings.of(&holder)?;
+            if standing.acceptance == Acceptance::Untrusted && cert.is_live(now) {
+                self.refused_services.push(holder.name());
+            }
+            if matches!(cert.holder, ServiceHolder::Manual { .. })
+                && standing.renew_now == Some(RenewReason::Requested)
+            {
+                self.outdated_chains.push(holder.name());
+            }
+            // No CRL can list this certificate's revocation, and only a person can replace the certificate.
+            let is_stranded = standing.issuer_retires && matches!(cert.holder, ServiceHolder::Manual { .. });
+            if cert.warns_at() < now || standing.acceptance == Acceptance::Untrusted || is_stranded {
+                match cert.holder {
+                    ServiceHolder::Manual { .. } => self.due_by_hand.push(cert.clone()),
+                    _ => self.overdue_services.push(holder),
+                }
+            }
+            self.expired_services
+                .extend((cert.not_after < now && cert.replaced_by.is_none()).then(|| cert.clone()));
+        }
+        if !self.expired_services.is_empty() {
+            // An ACME client that was reinstalled has another account.
+            let others = apps::with_any_name(
+                view,
+                self.expired_services.iter().flat_map(ServiceCert::all_names),
+                now,
+            )?;
+            let served: BTreeSet<String> = others.iter().flat_map(ServiceCert::all_names).collect();
+            self.expired_services.retain(|cert| cert.all_names().any(|name| !served.contains(&name)));
+            self.expired_services.reverse();
+        }
+        Ok(self)
     }
-    Ok(found)
 }

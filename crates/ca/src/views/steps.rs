@@ -15,7 +15,7 @@ use certus_subjects::store::{StoreError, View};
 use certus_subjects::tables::deadline_and_node;
 use certus_subjects::tokens::{self, TERMS};
 
-use super::finishing::{Usage, finish_waits_for, new_followers};
+use super::finishing::{Usage, each_waited_for, new_followers};
 use super::standing::{Notice, Standings};
 use crate::command::Command;
 use crate::command::life_cycle::LifeCycleCommand;
@@ -59,7 +59,7 @@ pub fn next_steps(view: &dyn View, presence: &Presence, now: UnixTime) -> Result
         let root = rotation.signing;
         if rotation.finish_at <= now
             && usage.without_root.is_empty()
-            && finish_waits_for(view, usage, now)?.is_empty()
+            && each_waited_for(view, usage, now)?.next().transpose()?.is_none()
         {
             steps.push(Command::FinishRootRotation { signing: root, by: by() });
         } else {

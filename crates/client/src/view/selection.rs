@@ -66,6 +66,7 @@ impl Certs {
             id_prefix: self.prefix.clone().unwrap_or_default(),
             expiring_before: self.expiring.map(|within| now.plus(within).secs()),
             expiring_after: self.expiring_after.map(|within| now.plus(within).secs()),
+            held_by: self.held_by.clone().unwrap_or_default(),
             revoked: self.revoked,
             all: self.all,
             order: if self.is_by_node() { v1::CertOrder::Node } else { v1::CertOrder::Expiry }.into(),
@@ -74,7 +75,7 @@ impl Certs {
         }
     }
 
-    /// Removes from a reply what managers do not filter.
+    /// Removes from a reply what managers of 0.1.0 do not filter.
     pub fn retain(&self, page: &mut v1::CertList, now: UnixTime) {
         let from = self.expiring_after.map_or(i64::MIN, |within| now.plus(within).secs());
         page.certs.retain(|cert| cert.not_after >= from);

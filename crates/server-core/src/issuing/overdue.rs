@@ -54,17 +54,15 @@ pub async fn watch_deadlines(nodes: &ClusterView, metrics: &ManagerMetrics) {
         if let Ok(open) = state.scan(|view| certus_ca::open_tokens(view, now)) {
             metrics.tokens(open.iter().filter(|token| matches!(token, AnyToken::Node(_))).count());
         }
-        let read = nodes.usage().await.and_then(|usage| {
-            state.scan(|view| {
-                Ok((certus_ca::outstanding(view, &usage, now)?, certus_ca::all_issuers(view, now)?))
-            })
-        });
-        if let Ok((outstanding, issuers)) = read {
-            metrics.outstanding(&outstanding, &issuers);
-        }
         // The other managers are asked only if their answer can matter.
         let has_late = state.scan(|view| overdue(view, now, 1, |_| true)).is_ok_and(|late| !late.is_empty());
-        let connected = if has_late { nodes.connected_everywhere().await } else { Connected::new() };
+        let is_needed = has_late || nodes.is_rotating().unwrap_or(true);
+        let connected = if is_needed { nodes.connected_everywhere().await } else { Connected::new() };
+        if let (Ok(outstanding), Ok(issuers)) =
+            (nodes.outstanding(&connected), state.scan(|view| certus_ca::all_issuers(view, now)))
+        {
+            metrics.outstanding(&outstanding, &issuers);
+        }
         match state.scan(|view| overdue(view, now, OVERDUE_MAX, |node| connected.contains_key(node))) {
             Ok(overdue) => {
                 let has_expired = |node: &&Overdue| {

@@ -51,6 +51,8 @@ struct State {
     streams: HashMap<Arc<SpiffeId>, Stream>,
     /// The nodes of `streams`.
     connected: Connected,
+    /// True if `streams` has newer epochs than `connected`. Copying them later keeps each report cheap while a change spreads.
+    has_newer_epochs: bool,
     /// The number of connected nodes that enforce each epoch, so that a waiting command need not read every node.
     nodes_by_epoch: BTreeMap<Epoch, usize>,
     departed: HashMap<SpiffeId, UnixTime>,
@@ -262,7 +264,7 @@ impl Presence {
         if after != before {
             state.uncount_node_at(before);
             state.count_node_at(after);
-            state.update(node, stream, |presence| presence.enforced = Some(epoch_to_wire(after)));
+            state.has_newer_epochs = true;
         }
         for (_, commit) in
             state.commits.range_mut(..=enforced).rev().take_while(|(epoch, _)| **epoch > before)
@@ -409,7 +411,16 @@ impl Presence {
 
     /// Returns the connected nodes by their identities.
     pub(crate) fn by_identity(&self) -> Connected {
-        self.lock().connected.clone()
+        let State { streams, connected, has_newer_epochs, .. } = &mut *self.lock();
+        if std::mem::take(has_newer_epochs) {
+            for (node, presence) in connected.iter_mut() {
+                let enforced = streams.get(node).map(|stream| epoch_to_wire(stream.enforced));
+                if presence.enforced != enforced {
+                    Arc::make_mut(presence).enforced = enforced;
+                }
+            }
+        }
+        connected.clone()
     }
 
     /// Returns the number of connected nodes.

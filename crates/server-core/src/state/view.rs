@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use certus_ca::{BlockTarget, Usage};
-use certus_pki::{Sha256, SpiffeId, error_code};
+use certus_ca::store::{StoreError, View};
+use certus_ca::{BlockTarget, Outstanding, Usage};
+use certus_pki::{Epoch, Sha256, SpiffeId, error_code};
 use certus_wire::v1;
 
 use crate::state::copies::Copies;
@@ -16,6 +17,7 @@ pub use crate::state::presence::Connected;
 use crate::state::presence::{MOVES_WITHIN, Presence};
 use crate::state::rejected_nodes::RejectedNodes;
 use crate::state::replicated_state::StateError;
+use crate::state::survey::Survey;
 
 /// A manager's last Raft message may follow the notice of its stop by this much. Contacts are in whole seconds.
 const LAST_MESSAGE_SECS: i64 = 1;
@@ -41,6 +43,8 @@ pub struct ClusterView {
     pub presence: Arc<Presence>,
     pub copies: Arc<Copies>,
     pub rejected_nodes: Arc<RejectedNodes>,
+    /// By the epoch and the part without certificates, so that a revocation or a confirmation shows at once.
+    pub outstanding: Survey<(Epoch, Outstanding), Outstanding>,
 }
 
 impl ClusterView {
@@ -77,32 +81,26 @@ impl ClusterView {
         if !self.is_rotating()? {
             return Ok(Usage::default());
         }
-        self.usage_of(&self.connected_everywhere().await)
+        let connected = self.connected_everywhere().await;
+        self.managers.state.read(|view| usage_of(view, &connected))
+    }
+
+    /// Returns the unfinished work, for display. Only an unfinished rotation needs the `connected` nodes.
+    pub fn outstanding(&self, connected: &Connected) -> Result<Arc<Outstanding>, StateError> {
+        let now = self.managers.state.now();
+        self.managers.state.scan(|view| {
+            let found = Outstanding::without_certs(view, now)?;
+            self.outstanding.get(view, (certus_ca::epoch(view)?, found.clone()), |view| {
+                let usage = found.finish_at.map(|_| usage_of(view, connected)).transpose()?;
+                found.with_certs(view, &usage.unwrap_or_default(), now)
+            })
+        })
     }
 
     /// Returns true if a rotation of the root is unfinished.
-    pub fn is_rotating(&self) -> Result<bool, StateError> {
+    pub(crate) fn is_rotating(&self) -> Result<bool, StateError> {
         let rotation = self.managers.state.read(|view| certus_ca::root_rotation(view))?;
         Ok(rotation.is_some_and(|rotation| rotation.replaced.is_some()))
-    }
-
-    /// Returns what the programs of the `connected` workers use.
-    pub fn usage_of(&self, connected: &Connected) -> Result<Usage, StateError> {
-        let state = &self.managers.state;
-        let signing = state.read(|view| certus_ca::signing_root(view))?;
-        let mut usage = Usage::default();
-        for (node, presence) in connected {
-            let node: &SpiffeId = node;
-            if signing.as_ref().is_some_and(|root| programs_lack_root(presence, &root.key_hash)) {
-                usage.without_root.insert(node.clone());
-            }
-            if let Some(report) = presence.dependents.as_ref().filter(|report| report.is_complete) {
-                let certs = report.certs.iter().chain(&report.served);
-                let certs = certs.filter_map(|cert| certus_wire::cert_id(Some(cert)).ok());
-                usage.reported.insert(node.clone(), certs.collect());
-            }
-        }
-        Ok(usage)
     }
 
     /// Returns the connected nodes, the identities in use twice and the rejected nodes of all managers that
@@ -156,6 +154,24 @@ impl ClusterView {
             self.managers.state.read(|view| certus_ca::epoch(view)).unwrap_or_default().generation;
         Seen { connected, copied, refused, generation, is_complete: silent.is_empty(), silent }
     }
+}
+
+/// Returns what the programs of the `connected` workers use.
+pub fn usage_of(view: &dyn View, connected: &Connected) -> Result<Usage, StoreError> {
+    let signing = certus_ca::signing_root(view)?;
+    let mut usage = Usage::default();
+    for (node, presence) in connected {
+        let node: &SpiffeId = node;
+        if signing.as_ref().is_some_and(|root| programs_lack_root(presence, &root.key_hash)) {
+            usage.without_root.insert(node.clone());
+        }
+        if let Some(report) = presence.dependents.as_ref().filter(|report| report.is_complete) {
+            let certs = report.certs.iter().chain(&report.served);
+            let certs = certs.filter_map(|cert| certus_wire::cert_id(Some(cert)).ok());
+            usage.reported.insert(node.clone(), certs.collect());
+        }
+    }
+    Ok(usage)
 }
 
 /// Returns the first failures of programs and workloads that a worker reports.

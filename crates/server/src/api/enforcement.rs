@@ -195,9 +195,7 @@ pub(super) fn offline(
                 if certus_ca::is_transient(view, &node.identity)? {
                     ended += 1;
                 // One whose certificate is revoked cannot come back by itself, and its peers refuse it.
-                } else if offline.len() < NAMED_MAX
-                    && certus_ca::cert(view, &node.newest)?.is_none_or(|cert| cert.revoked.is_none())
-                {
+                } else if offline.len() < NAMED_MAX && certus_ca::revocation(view, &node.newest)?.is_none() {
                     let since = context.presence.departed_at(&node.identity).map(UnixTime::secs);
                     offline.push(v1::Offline { since, node: node.identity.to_string() });
                 }

@@ -84,7 +84,11 @@ impl Cluster {
             id_prefix: non_empty(request.id_prefix),
             issuers,
             expiring_before: request.expiring_before.map(UnixTime::from_secs),
-            expiring_after: request.expiring_after.map(UnixTime::from_secs),
+            // Revoked certificates that have expired are listed only with `all`.
+            expiring_after: request
+                .expiring_after
+                .map(UnixTime::from_secs)
+                .max((request.revoked && !request.all).then_some(now)),
             live_at: (!request.all && !request.revoked).then_some(now),
             newest: !request.all && !request.revoked,
             revoked: request.revoked,
@@ -94,8 +98,6 @@ impl Cluster {
                 v1::CertOrder::Node => CertOrder::Node,
             },
         };
-        // Revoked certificates that have expired are listed only with `all`.
-        let expired = |cert: &CertRecord| request.revoked && !request.all && cert.not_after < now;
         let read = self.context.state.scan(|view| {
             let page = certus_ca::list_certs(view, &filter, after.as_ref(), limit)?;
             let mut transient = std::collections::BTreeSet::new();
@@ -112,7 +114,7 @@ impl Cluster {
         let read = self.context.state.scan(|view| {
             let standings = Standings::read(view, now)?;
             let mut certs = Vec::with_capacity(page.items.len());
-            for cert in page.items.into_iter().filter(|cert| !expired(cert) && !ended.contains(&cert.node)) {
+            for cert in page.items.into_iter().filter(|cert| !ended.contains(&cert.node)) {
                 certs.push(cert_to_wire(view, &standings, cert, request.without_der)?);
             }
             Ok(v1::CertList { certs, next: cursor(page.next), ..v1::CertList::default() })

@@ -8,7 +8,7 @@ use base64ct::{Base64UrlUnpadded, Encoding};
 use certus_acme::secret_url::SecretUrl;
 use certus_ca::store::{StoreError, View};
 use certus_ca::{
-    Acceptance, AccountChange, AccountId, AnyToken, CreateServiceToken, Credential, Holder, Permit,
+    Acceptance, AccountChange, AccountId, AnyToken, CreateServiceToken, Credential, HeldBy, Holder, Permit,
     ServiceCert, ServiceCertFilter, ServiceCommand, ServiceHolder, ServiceReply, Standings, TokenName,
     TokenOptions, service_token, service_tokens,
 };
@@ -199,24 +199,16 @@ pub(super) async fn request_renewal(
 
 /// Returns the current certificates with this name that workers keep. Several entries and workers can share a name.
 fn kept_by_workers(view: &dyn View, name: &str, now: UnixTime) -> Result<BTreeSet<CertId>, StoreError> {
-    let filter = ServiceCertFilter {
-        live_at: Some(now),
-        newest: true,
-        prefix: name.to_owned(),
-        ..ServiceCertFilter::default()
+    let is_meant = |cert: &ServiceCert| {
+        cert.holder.parent().is_some()
+            && cert.replaced_by.is_none()
+            && cert.all_names().any(|own| own == name)
     };
-    let mut found = BTreeSet::new();
-    let mut after = None;
-    loop {
-        let page = certus_ca::service_certs(view, &filter, after.as_ref(), certus_ca::limits::PAGE_MAX)?;
-        let is_meant =
-            |cert: &&ServiceCert| cert.holder.parent().is_some() && cert.all_names().any(|own| own == name);
-        found.extend(page.items.iter().filter(is_meant).map(|cert| cert.cert));
-        after = page.next;
-        if after.is_none() {
-            return Ok(found);
-        }
-    }
+    Ok(certus_ca::with_any_name(view, [name.to_owned()], now)?
+        .into_iter()
+        .filter(is_meant)
+        .map(|cert| cert.cert)
+        .collect())
 }
 
 /// Returns one page of the certificates of services.
@@ -226,23 +218,28 @@ pub(super) fn certs(
 ) -> Result<v1::CertList, Diagnostic> {
     let (after, limit) = page_of(&request.after, request.limit);
     let now = context.state.now();
-    let from = UnixTime::from_secs(request.expiring_after.unwrap_or_default());
+
     let filter = ServiceCertFilter {
-        live_at: (!request.all && !request.revoked).then(|| from.max(now)),
-        newest: false,
+        live_at: (!request.all && !request.revoked).then_some(now),
+        held_by: match request.held_by.as_str() {
+            "service" => Some(HeldBy::Service),
+            "worker" => Some(HeldBy::Worker),
+            "person" => Some(HeldBy::Person),
+            _ => None,
+        },
         revoked: request.revoked,
         expiring_before: request.expiring_before.map(UnixTime::from_secs),
+        expiring_after: request.expiring_after.map(UnixTime::from_secs).max((!request.all).then_some(now)),
         prefix: request.id_prefix,
     };
     // The expiry of a renewed certificate needs no attention.
     let asks_what_expires =
         request.expiring_before.or(request.expiring_after).is_some() && filter.live_at.is_some();
-    let is_listed = |cert: &ServiceCert| !request.revoked || request.all || cert.not_after >= now;
     let read = context.state.scan(|view| {
         let page = certus_ca::service_certs(view, &filter, after.as_ref(), limit)?;
         let standings = Standings::read(view, now)?;
         let mut services = Vec::new();
-        for cert in page.items.into_iter().filter(is_listed) {
+        for cert in page.items {
             if !(asks_what_expires && certus_ca::has_successor(view, &cert)?) {
                 services.push(cert_to_wire(&standings, cert, request.without_der)?);
             }

@@ -106,6 +106,7 @@ impl Handles {
             presence: presence.clone(),
             copies: copies.clone(),
             rejected_nodes: rejected_nodes.clone(),
+            outstanding: Default::default(),
         });
         let announcement = Announcement {
             managers: managers.clone(),

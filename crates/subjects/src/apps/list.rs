@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 
 use certus_pki::UnixTime;
 
-use super::{INDEXED, SERVICE_CERTS, SERVICE_CERTS_BY_EXPIRY, SERVICE_CERTS_BY_NAME, ServiceCert};
+use super::{
+    INDEXED, SERVICE_CERTS, SERVICE_CERTS_BY_EXPIRY, SERVICE_CERTS_BY_NAME, ServiceCert, ServiceHolder,
+};
 use crate::limits::ROWS_READ_MAX;
+use crate::nodes::revocations_by_expiry;
 use crate::store::{StoreError, View};
 use crate::tables::{Cursor, Page, Span, page};
 
@@ -14,20 +17,45 @@ use crate::tables::{Cursor, Page, Span, page};
 pub struct ServiceCertFilter {
     /// Only certificates that are neither revoked nor expired at this time.
     pub live_at: Option<UnixTime>,
-    /// Only certificates that have not been replaced.
-    pub newest: bool,
+    /// Only certificates that this kind of holder renews.
+    pub held_by: Option<HeldBy>,
     /// Only revoked certificates.
     pub revoked: bool,
     /// Only certificates that expire before this time.
     pub expiring_before: Option<UnixTime>,
+    /// Only certificates that expire at this time or later.
+    pub expiring_after: Option<UnixTime>,
     /// Only certificates with a name that has this prefix.
     pub prefix: String,
+}
+
+/// Who renews a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HeldBy {
+    /// An ACME client, a kubelet or a manager.
+    Service,
+    /// A worker, for an application or a workload.
+    Worker,
+    /// An operator.
+    Person,
+}
+
+impl HeldBy {
+    const fn of(holder: &ServiceHolder) -> HeldBy {
+        match holder {
+            ServiceHolder::Account { .. } | ServiceHolder::Pod { .. } | ServiceHolder::Manager(_) => {
+                HeldBy::Service
+            }
+            ServiceHolder::Program { .. } | ServiceHolder::Workload { .. } => HeldBy::Worker,
+            ServiceHolder::Manual { .. } => HeldBy::Person,
+        }
+    }
 }
 
 impl ServiceCertFilter {
     fn matches(&self, cert: &ServiceCert) -> bool {
         self.live_at.is_none_or(|at| cert.is_live(at))
-            && (!self.newest || cert.replaced_by.is_none())
+            && self.held_by.is_none_or(|kind| kind == HeldBy::of(&cert.holder))
             && (!self.revoked || cert.revoked.is_some())
             && cert.all_names().any(|name| name.starts_with(&self.prefix))
     }
@@ -41,7 +69,21 @@ pub fn service_certs(
     after: Option<&Cursor>,
     limit: usize,
 ) -> Result<Page<ServiceCert>, StoreError> {
-    let all = SERVICE_CERTS_BY_EXPIRY.span().between(filter.live_at, filter.expiring_before);
+    if filter.revoked
+        && filter.expiring_after.is_some()
+        && let Some(revoked) = revocations_by_expiry(view)?
+    {
+        return page(
+            view,
+            &[revoked.between(filter.expiring_after, filter.expiring_before)],
+            after,
+            limit,
+            |row, _| Ok(SERVICE_CERTS.at(row.cert()?).get(view)?.filter(|cert| filter.matches(cert))),
+        );
+    }
+    let all = SERVICE_CERTS_BY_EXPIRY
+        .span()
+        .between(filter.live_at.max(filter.expiring_after), filter.expiring_before);
     let spans = match with_prefix(view, filter)? {
         Some(rows) => rows
             .into_iter()

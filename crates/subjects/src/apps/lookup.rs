@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use certus_pki::{CertId, San, Sha256, TokenId, UnixTime};
 
 use super::{
-    INDEXED, ORDERS, SERVICE_CERTS, SERVICE_CERTS_BY_KEY, SERVICE_CERTS_BY_NAME, SERVICE_CERTS_BY_WARNING,
-    SERVICE_NAMES, ServiceCert, live_service_certs,
+    ACCOUNTS, INDEXED, ORDERS, SERVICE_CERTS, SERVICE_CERTS_BY_KEY, SERVICE_CERTS_BY_NAME,
+    SERVICE_CERTS_BY_WARNING, SERVICE_NAMES, ServiceAccount, ServiceCert, live_service_certs,
 };
 use crate::store::{StoreError, View};
 use crate::tables::Nul;
@@ -94,6 +94,14 @@ pub(super) fn with_any_key(
     };
     certs.retain(|cert| keys.contains(&cert.key_hash));
     Ok(certs)
+}
+
+/// Returns the ACME accounts that `tokens` have created, unless they were deactivated.
+pub fn accounts_of(view: &dyn View, tokens: &BTreeSet<TokenId>) -> Result<Vec<ServiceAccount>, StoreError> {
+    let mut accounts =
+        tokens.iter().flat_map(|token| ACCOUNTS.under(token).values(view)).collect::<Result<Vec<_>, _>>()?;
+    accounts.retain(|account| account.deactivated_at.is_none());
+    Ok(accounts)
 }
 
 /// Returns the valid certificates of the ACME accounts that `tokens` have created, by expiry.

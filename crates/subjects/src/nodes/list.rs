@@ -5,7 +5,7 @@ use certus_pki::{NodeId, Role, Serial, SerialPart, Sha256, SpiffeId, UnixTime};
 
 use super::{
     CERTS, CERTS_BY_EXPIRY, CERTS_BY_NODE, CertRecord, DUE, DueNode, NODES, NodeRecord, NodeState,
-    active_of_role, cert, is_forgotten, live_certs, node,
+    active_of_role, cert, is_forgotten, live_certs, node, revocations_by_expiry,
 };
 use crate::cluster;
 use crate::issuers::{self, ISSUERS};
@@ -183,6 +183,17 @@ pub fn list_certs(
         && let Some(page) = expired_page(view, filter, at, after, limit)?
     {
         return Ok(page);
+    }
+    if filter.revoked
+        && filter.expiring_after.is_some()
+        && !filter.newest
+        && !filter.uses_node_index()
+        && let Some(revoked) = revocations_by_expiry(view)?
+    {
+        let span = revoked.between(filter.expiring_after, filter.expiring_before);
+        return page(view, &[span], after, limit, |row, _| {
+            Ok(cert(view, &row.cert()?)?.filter(|cert| filter.matches(cert)))
+        });
     }
     let spans = match &filter.node {
         _ if !filter.uses_node_index() => vec![

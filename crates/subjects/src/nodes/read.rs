@@ -8,7 +8,7 @@ use super::{
 use crate::cluster::{self, ClusterState, replay};
 use crate::limits::PLAN_TOLERANCE;
 use crate::store::{StoreError, View};
-use crate::tables::{Nul, Slash};
+use crate::tables::{Nul, Slash, Span};
 
 /// Returns the revocations of certificates that expire at `from` or later.
 pub fn revocations_from(
@@ -21,6 +21,12 @@ pub fn revocations_from(
         false => REVOKED.span(),
     };
     span.filter(view, |revocation| revocation.not_after >= from)
+}
+
+/// Returns the index of the revocations of all kinds; `None` if the cluster does not keep it yet. It may lack expired ones.
+pub(crate) fn revocations_by_expiry(view: &dyn View) -> Result<Option<Span<Revocation>>, StoreError> {
+    let cluster = cluster::cluster_state(view)?;
+    Ok(cluster.filter(replay::has_life_cycle).map(|_| REVOKED_BY_EXPIRY.span()))
 }
 
 /// Returns the node with this identity.

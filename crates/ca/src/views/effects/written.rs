@@ -1,9 +1,10 @@
-//! Finds the certificate owners that commands can have affected, so that a small change reads little.
+//! Finds the certificate owners and credentials that commands can have affected, so that a small change reads little.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use certus_pki::{SpiffeId, TokenId};
 use certus_subjects::apps::{self, ACCOUNTS, SERVICE_CERTS, SUSPENDED_ACCOUNTS, WORKLOAD_RULES};
+use certus_subjects::format::Document;
 use certus_subjects::nodes::{self, CERTS, Holder, NODES};
 use certus_subjects::roots::{self, ADOPTED_CERTS};
 use certus_subjects::rules::{self, ADMISSION_RULES};
@@ -26,15 +27,8 @@ impl Comparison<'_> {
             nodes.extend(rules::admitted(before)?.into_iter().map(|(node, _)| node.identity));
         }
 
-        // The keys of accounts begin with their token, and those of workload rules with the workload and a slash.
-        let keys = [
-            self.written_keys(SERVICE_TOKENS),
-            self.written_keys(ACCOUNTS),
-            self.written_keys(SUSPENDED_ACCOUNTS),
-        ];
-        let tokens =
-            keys.iter().flatten().filter_map(|key| key.first_chunk().copied().map(TokenId::from_bytes));
-        let mut certs = apps::ordered_with(before, &tokens.collect(), now)?;
+        let mut certs = apps::ordered_with(before, &self.written_tokens(), now)?;
+        // The key of a workload rule begins with the workload and a slash.
         let rules = self.written_keys(WORKLOAD_RULES);
         let workloads = rules.iter().filter_map(|key| str::from_utf8(key).ok()?.split_once('/'));
         if !rules.is_empty() {
@@ -57,6 +51,22 @@ impl Comparison<'_> {
             holders.extend(roots::adopted_cert(before, &cert.cert)?.map(Holder::Adopted));
         }
         Ok(holders)
+    }
+
+    /// Returns the former values of what the commands have written to `rows` or deleted.
+    pub(super) fn former_values<K, V: Document>(&self, rows: Rows<K, V>) -> Result<Vec<V>, StoreError> {
+        self.after.written(rows.span()).filter_map(|(row, _)| row.get(self.before).transpose()).collect()
+    }
+
+    /// Returns the tokens for ACME whose rows, or whose accounts' rows, the commands have written.
+    pub(super) fn written_tokens(&self) -> BTreeSet<TokenId> {
+        // The key of an account begins with its token.
+        let keys = [
+            self.written_keys(SERVICE_TOKENS),
+            self.written_keys(ACCOUNTS),
+            self.written_keys(SUSPENDED_ACCOUNTS),
+        ];
+        keys.iter().flatten().filter_map(|key| key.first_chunk().copied().map(TokenId::from_bytes)).collect()
     }
 
     /// Returns the keys that the commands have written to `rows` or deleted, without their prefix.

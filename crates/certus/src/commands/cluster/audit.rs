@@ -37,13 +37,16 @@ struct Entry {
 
 const HEADINGS: &[&str] = &["NUMBER", "AT", "EVENT", "BY", "FROM", "ABOUT"];
 
+/// A search begins with this many of the newest entries.
+const SEARCHED_FIRST: u64 = 2_000;
+
 /// How often `--follow` asks for new entries.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(context: &Context, audit: ClusterAudit) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;
     let wanted = usize::try_from(audit.last).unwrap_or(usize::MAX);
-    // With a filter, the newest matches may be anywhere in the period: read all, and keep the newest.
+
     let is_filtered = audit.node.is_some() || audit.event.is_some() || audit.refused || audit.since.is_some();
     let since = audit.since.map(|since| format::now().minus(since).secs());
     // A new cluster enables some thirty features, which would hide what people did.
@@ -58,9 +61,14 @@ pub(crate) async fn run(context: &Context, audit: ClusterAudit) -> Result<Exit, 
     let mut chain = Chain::default();
     let mut newest = VecDeque::new();
     let mut listing = Listing::new(context.terminal, "entries", HEADINGS);
+    let mut searched = match is_filtered {
+        _ if audit.all || since.is_some() => 0,
+        true => SEARCHED_FIRST,
+        false => audit.last,
+    };
     let mut request = v1::ListAuditRequest {
         limit: PAGE,
-        last: if audit.all || is_filtered { 0 } else { audit.last },
+        last: searched,
         // An investigation must verify the whole chain, and not rely on the times in it.
         since: since.filter(|_| !audit.all),
         ..v1::ListAuditRequest::default()
@@ -77,9 +85,16 @@ pub(crate) async fn run(context: &Context, audit: ClusterAudit) -> Result<Exit, 
         } else if !listing.page(&found, data, row) {
             break;
         }
-        if is_last {
-            break;
+        if !is_last {
+            continue;
         }
+        let Some(wider) =
+            widened(searched, page.last_number).filter(|_| is_filtered && newest.len() < wanted)
+        else {
+            break;
+        };
+        searched = wider;
+        (chain, newest, request.last) = (Chain::default(), VecDeque::new(), searched);
     }
     if audit.follow {
         return follow(context, &managers, newest, chain, &is_wanted).await;
@@ -106,6 +121,11 @@ pub(crate) async fn run(context: &Context, audit: ClusterAudit) -> Result<Exit, 
         context.terminal.note(&format!("{absent}; {}", put_back(&managers)));
     }
     Ok(if broken.is_some() || absent.is_some() { Exit::Problems } else { Exit::Done })
+}
+
+/// Returns how many entries to search next, if the newest `searched` had too few matches; `None` if they were all.
+fn widened(searched: u64, total: u64) -> Option<u64> {
+    (1..total).contains(&searched).then(|| searched.saturating_mul(8))
 }
 
 /// Returns the hint for files of the archive that the manager lacks.
@@ -179,6 +199,15 @@ fn row(entry: &v1::AuditEntry) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_search_widens_until_it_has_read_the_whole_log() {
+        for (searched, total, next) in
+            [(0, 9_000, None), (2_000, 10, None), (2_000, 2_000, None), (2_000, 2_001, Some(16_000))]
+        {
+            assert_eq!(widened(searched, total), next, "{searched} of {total}");
+        }
+    }
 
     #[test]
     fn a_row_has_who_did_what_to_whom() {

@@ -11,7 +11,7 @@ use certus_server_core::state::view::Connected;
 use certus_wire::traffic::serial_end;
 use certus_wire::v1;
 
-use crate::expiries::Expiries;
+use crate::expiries::{self, Expiries};
 
 /// The most periods in a request.
 const PERIODS_MAX: usize = 64;
@@ -60,7 +60,7 @@ pub(super) fn read(
             }
         }
     }
-    for (kind, of_kind) in others.get(view, now)?.iter() {
+    for (kind, of_kind) in others.get(view, (), |view| expiries::read(view, now))?.iter() {
         for (not_after, renew_by) in of_kind.times.iter().filter(|(not_after, _)| now <= *not_after) {
             count(kind, *not_after, is_late(*not_after, *renew_by), &|| of_kind.first.clone());
         }

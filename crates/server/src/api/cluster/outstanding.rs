@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_ca::{
-    Circumstances, Holder, IssuerState, IssuerView, LifeCycleCommand, ServiceCert, Standings, Usage,
-};
+use certus_ca::{Circumstances, Holder, IssuerState, IssuerView, LifeCycleCommand, ServiceCert, Standings};
 use certus_pki::{Diagnostic, SpiffeId, error_code};
 use certus_server_core::state::view::{Connected, failures_of};
 use certus_wire::v1;
@@ -25,10 +23,7 @@ impl Cluster {
         connected: &Connected,
         circumstances: Circumstances,
     ) -> Result<(v1::Outstanding, v1::Checklist), Status> {
-        let usage = match self.context.view.is_rotating()? {
-            true => self.context.view.usage_of(connected)?,
-            false => Usage::default(),
-        };
+        let found = self.context.view.outstanding(connected)?;
         let gate = &self.context.issuance.gate;
         let catalogue = self.context.revocation_lists.last_catalogue();
         let lists_awaited = gate.awaited(connected, catalogue.as_ref().map_or(&[], |all| &all.cas)).await;
@@ -38,23 +33,22 @@ impl Cluster {
         let state = &self.context.state;
         let now = self.context.state.now();
         let read = state.scan(|view| {
-            let found = certus_ca::outstanding(view, &usage, now)?;
             let standings = Standings::read(view, now)?;
             let first = |all: &[ServiceCert]| -> Result<Vec<_>, _> {
                 all.iter().take(NAMES_MAX).map(|cert| cert_to_wire(&standings, cert.clone(), true)).collect()
             };
             let certs = [first(&found.due_by_hand)?, first(&found.expired_services)?];
             let steps = certus_ca::checklist(view, &found, circumstances, now)?;
-            Ok((certs, found, steps, certus_ca::all_issuers(view, now)?))
+            Ok((certs, steps, certus_ca::all_issuers(view, now)?))
         });
-        let ([first_due_by_hand, last_expired_services], found, steps, issuers) = read?;
+        let ([first_due_by_hand, last_expired_services], steps, issuers) = read?;
         let bare = state.scan(|view| certus_ca::bare_id_certs(view, now))?;
         let bare_ids: BTreeSet<_> = bare.iter().map(|(node, _)| &node.id).collect();
         let outstanding = v1::Outstanding {
             bare_ids: Some(names(&Vec::from_iter(bare_ids), ToString::to_string)),
             bare_ids_until: bare.last().map(|(_, not_after)| not_after.secs()),
             approvals: Some(names(&waiting, |one| format!("{}/{}", one.role, one.id))),
-            finish_waits_for: Some(names(&found.finish_waits_for, Holder::name)),
+            finish_waits_for: Some(names(&found.finish_waits_for, Clone::clone)),
             overdue_services: Some(names(&found.overdue_services, Holder::name)),
             suspended_accounts: Some(names(&found.suspended_accounts, ToString::to_string)),
             lists_awaited: Some(names(&lists_awaited, Clone::clone)),

@@ -95,7 +95,7 @@ impl Cluster {
     }
 
     /// Returns the commands that revoke what `request` names. After a restore they also cover the
-    /// certificates that managers have seen and that are not on record.
+    /// certificates that managers have seen and that are not in the database.
     pub(super) async fn revocations(
         &self,
         request: &v1::RevokeRequest,
@@ -171,7 +171,7 @@ impl Cluster {
         let Some(first) = seen.first().filter(|first| seen.iter().all(|cert| cert.node == first.node)) else {
             return Ok(vec![on_record?]);
         };
-        // It may be the later key of an operator on record.
+        // It may be the later key of an operator in the database.
         let holder = first.node.parse().ok().map(|node| state.read(|view| certus_ca::node(view, &node)));
         if let Some(holder) = holder.transpose()?.flatten() {
             self.refuse_stronger(&holder, by)?;
@@ -200,7 +200,7 @@ impl Cluster {
         if commands.is_empty() { Ok(vec![on_record?]) } else { Ok(commands) }
     }
 
-    /// Adds the commands that revoke those of the `seen` certificates which `commands` do not: they are not on record.
+    /// Adds the commands that revoke those of the `seen` certificates which `commands` do not: they are not in the database.
     pub(super) async fn with_unrecorded(
         &self,
         mut commands: Vec<Command>,
@@ -294,7 +294,7 @@ impl Cluster {
         Ok(None)
     }
 
-    /// Refuses to revoke an expired certificate that is not on record.
+    /// Refuses to revoke an expired certificate that is not in the database.
     pub(super) fn require_unexpired(&self, chain: &[Vec<u8>]) -> Result<(), Status> {
         let leaf = chain.first().and_then(|der| Certificate::from_der(der).ok());
         let Some(leaf) = leaf.filter(|leaf| leaf.not_after < self.context.state.now()) else { return Ok(()) };

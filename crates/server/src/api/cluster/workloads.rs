@@ -65,11 +65,14 @@ impl Cluster {
         let now = self.context.state.now();
         let (rules, certs) = self.context.state.scan(|view| {
             let rules = certus_ca::workload_rules(view, only)?;
-            let certs = certus_ca::dependents_of(
-                view,
-                |worker| rules.iter().any(|rule| rule.matches(&worker.id)),
-                now,
-            )?;
+            let certs = match only {
+                Some(workload) => certus_ca::with_any_name(view, [format!("workload/{workload}")], now)?,
+                None => certus_ca::dependents_of(
+                    view,
+                    |worker| rules.iter().any(|rule| rule.matches(&worker.id)),
+                    now,
+                )?,
+            };
             Ok((rules, certs))
         })?;
         let mut running: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();

@@ -4,7 +4,7 @@ use std::ops::Bound::Unbounded;
 
 use certus_pki::{Feature, Lifetime, Reason, Signer};
 use certus_subjects::apps::{
-    INDEXED, SERVICE_CERTS, ServiceCert, ServiceCertFilter, ServiceRequest, service_certs,
+    HeldBy, INDEXED, SERVICE_CERTS, ServiceCert, ServiceCertFilter, ServiceRequest, service_certs,
     service_certs_meant_by,
 };
 use certus_subjects::decision::Refusal;
@@ -96,6 +96,24 @@ fn the_status_and_a_lookup_read_no_record_that_they_do_not_show() {
     let [due] = &service_certs(&services.world.store, &filter, None, 20).unwrap().items[..] else { panic!() };
     // A stolen key is looked for in other certificates.
     services.world.revoke(Target::Cert(due.cert)).unwrap();
+    let filter =
+        ServiceCertFilter { revoked: true, expiring_after: Some(services.world.now), ..Default::default() };
+    let revoked = service_certs(&services.world.store, &filter, None, 20).unwrap().items;
+    assert_eq!(Vec::from_iter(revoked.iter().map(ServiceCert::name)), ["due"]);
+}
+
+#[test]
+fn a_page_has_only_the_certificates_of_the_requested_kind_of_holder() {
+    let mut services = Services::new();
+    issue(&mut services, "CN=ann", &[]);
+    for (kind, expected) in [(HeldBy::Person, 1), (HeldBy::Worker, 0), (HeldBy::Service, 0)] {
+        let filter = ServiceCertFilter { held_by: Some(kind), ..Default::default() };
+        assert_eq!(
+            service_certs(&services.world.store, &filter, None, 20).unwrap().items.len(),
+            expected,
+            "{kind:?}"
+        );
+    }
 }
 
 #[test]
