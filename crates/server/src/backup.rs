@@ -24,5 +24,7 @@ pub use read::{Backup, Progress, verify};
 pub use restore::replaced_root::RootReplaced;
 pub use restore::{RestoreOptions, Restored, restore};
 
+pub use crate::archive::files::require_undamaged as require_undamaged_archive;
+
 #[cfg(test)]
 mod tests;

@@ -15,6 +15,8 @@ use certus_server_core::state::replicated_state::StateError;
 /// The folder in a manager's directory.
 pub(crate) const ARCHIVE: &str = "archive";
 
+const OTHER_HASH: &str = "it has another hash than when it was written";
+
 /// The archive of one manager.
 pub(crate) struct Files<'a> {
     manager_dir: &'a Path,
@@ -49,7 +51,7 @@ impl Files<'_> {
         let path = self.path(segment);
         match fs::read(&path) {
             Ok(bytes) if Sha256::of(&bytes) == segment.hash => Ok(Some(bytes)),
-            Ok(_) => Err(damaged(&path, "it has another hash than when it was written")),
+            Ok(_) => Err(damaged(&path, OTHER_HASH)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(failed("read", &path, &error)),
         }
@@ -65,6 +67,26 @@ impl Files<'_> {
         let picked = self.encoded(view, segment)?.map(|bytes| pick(&Segment::decode(&bytes)?));
         picked.transpose().map_err(|why| damaged(&self.path(segment), why))
     }
+}
+
+/// Fails if a file in the archive of this data directory cannot be read, or lacks the hash that its name has.
+pub fn require_undamaged(data_dir: &Path) -> Result<(), Diagnostic> {
+    let folder = ManagerDir::of(data_dir).path().join(ARCHIVE);
+    let entries = match fs::read_dir(&folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.map_err(|error| failed("read", &folder, &error))?,
+    };
+    for entry in entries {
+        let path = entry.map_err(|error| failed("read", &folder, &error))?.path();
+        let name = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".segment")?.split_once('-'));
+        if let Some((_, hash)) = name {
+            let bytes = fs::read(&path).map_err(|error| failed("read", &path, &error))?;
+            if !Sha256::of(&bytes).to_string().starts_with(hash) {
+                return Err(damaged(&path, OTHER_HASH));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The name has a part of the hash, because a restored cluster uses the numbers after its backup again.

@@ -98,6 +98,13 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
         context.terminal.note(&error.to_string());
     }
     let file = options.file_of(&made);
+    // Before older backups are removed: they may have the last good copy of a damaged file.
+    if made.archive_absent > 0 {
+        backup::require_undamaged_archive(&options.data_dir).map_err(|why| {
+            let done = format!("the backup {} is written, and no older one was removed", file.display());
+            why.after(done, "repeat the command")
+        })?;
+    }
     let removed = args.keep.map(|keep| backup::remove_old(&options.file, &file, keep as usize)).transpose();
     let removed = removed.map_err(|error| {
         let done = format!("the backup {} is written and checked", file.display());

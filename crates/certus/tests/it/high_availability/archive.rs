@@ -85,6 +85,12 @@ fn old_records_move_to_files_that_every_manager_and_every_backup_has() {
         assert_eq!(serde_json::from_str::<Value>(line).unwrap()["number"], number);
     }
 
+    fs::create_dir(world.path("nightly")).unwrap();
+    let nightly = "cluster backup nightly --keep 1 --data-dir m2 --passphrase-file pass";
+    let made = world.line(&format!("{nightly} --json")).ok().json()["file"].as_str().unwrap().to_owned();
+    // Its name must differ from the next one's, also within a second.
+    let good = world.path(&made.replace("/certus-20", "/certus-19"));
+    fs::rename(world.path(&made), &good).unwrap();
     let file = files(world, "m2").remove(0);
     let mut bytes = fs::read(&file).unwrap();
     bytes[100] ^= 1;
@@ -93,9 +99,20 @@ fn old_records_move_to_files_that_every_manager_and_every_backup_has() {
         let said = world.line(line).failed(1, "CT-4103").stderr;
         assert!(said.contains("a file of the archive was changed"), "{said}");
     }
-    let backup = world.line("cluster backup later --data-dir m2 --passphrase-file pass").ok().stdout;
-    assert!(backup.contains("lacks     1 of the archive's 1 file"), "{backup}");
+    let said = world.line(nightly).failed(1, "CT-4103").stderr;
+    assert!(said.contains("no older one was removed"), "{said}");
+    assert!(good.exists());
     fs::remove_file(&file).unwrap();
+    for refused in fs::read_dir(world.path("nightly"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| *path != good)
+    {
+        fs::remove_file(refused).unwrap();
+    }
+    let backup = world.line(nightly).ok().stdout;
+    assert!(!good.exists());
+    assert!(backup.contains("lacks     1 of the archive's 1 file"), "{backup}");
     world.line("cluster audit --since 1h").ok();
     for line in ["cluster audit --all", "cert list --archived", "cluster audit --refused"] {
         let said = world.line(line);
