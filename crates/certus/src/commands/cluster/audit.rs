@@ -115,6 +115,9 @@ pub(crate) async fn run(context: &Context, audit: ClusterAudit) -> Result<Exit, 
         };
         broken.map_or_else(|| entries.clone(), |broken| format!("{entries}\n{broken}"))
     });
+    if is_filtered && !audit.all && shown == audit.last {
+        context.terminal.note("these are the newest matches; to see earlier ones, add --all or raise --last");
+    }
     // Older entries would not be shown if enough were found.
     let absent = absent.filter(|_| audit.all || shown < audit.last);
     if let Some(absent) = absent {
