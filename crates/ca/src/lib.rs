@@ -72,7 +72,7 @@ pub use certus_subjects::rules::{
     Admission, AdmissionRule, Candidate, Condition, Difference, Granted, Login, LoginClient, NoRule, Reach,
     RuleIssuer, RuleRecord, RuleRequest, TokenSubject, Verdict, Wish, addresses_by_claim, addresses_in,
     admission, admission_rule, admission_rules, admitted, check_reach, check_rule, choose,
-    claims_of_addresses, claims_shown, is_address, is_transient, match_rule, plan_by_rule,
+    claims_of_addresses, claims_shown, is_address, is_transient, is_transient_node, match_rule, plan_by_rule,
 };
 pub use certus_subjects::settings::{
     Policy, Setting, Settings, Webhook, bare_id_certs, check_settings, has_mixed_subjects, node_subject,

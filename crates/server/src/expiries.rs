@@ -1,12 +1,18 @@
-//! The expiries of the certificates that are no node's, for the outlook. Reading them takes a pass over all valid ones.
+//! The expiries of the certificates, for the outlook. Reading them takes a pass over all valid ones.
 
 use std::collections::BTreeMap;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{Holder, ServiceHolder};
-use certus_pki::UnixTime;
+use certus_ca::{Holder, NodeRecord, ServiceHolder};
 use certus_pki::renewal::warning_by_hand_at;
+use certus_pki::{Role, UnixTime};
 use certus_server_core::state::survey::Survey;
+use certus_server_core::state::view::Connected;
+use certus_wire::traffic::serial_end;
+
+/// The kind that the nodes of each role count for.
+const ROLES: [(Role, &str); 3] =
+    [(Role::Worker, "worker"), (Role::Manager, "manager"), (Role::Client, "operator")];
 
 /// The certificates of one kind.
 pub(crate) struct OfKind {
@@ -21,18 +27,59 @@ pub(crate) type ByKind = BTreeMap<&'static str, OfKind>;
 
 pub(crate) type Expiries = Survey<(), ByKind>;
 
-pub(crate) fn read(view: &dyn View, now: UnixTime) -> Result<ByKind, StoreError> {
+pub(crate) fn read(view: &dyn View, connected: &Connected, now: UnixTime) -> Result<ByKind, StoreError> {
     let mut kinds = ByKind::new();
-    for holder in certus_ca::holders_except_nodes(view, now)? {
-        let Some((kind, not_after, renew_by)) = expiry_of(view, &holder)? else { continue };
-        let new = || OfKind { first: holder.name(), first_at: not_after, times: Vec::new() };
-        let kind = kinds.entry(kind).or_insert_with(new);
+    let mut add = |kind, not_after, renew_by, name: &dyn Fn() -> String| {
+        let kind = kinds.entry(kind).or_insert_with(|| OfKind {
+            first: name(),
+            first_at: not_after,
+            times: Vec::new(),
+        });
         if not_after < kind.first_at {
-            (kind.first, kind.first_at) = (holder.name(), not_after);
+            (kind.first, kind.first_at) = (name(), not_after);
         }
         kind.times.push((not_after, renew_by));
+    };
+    let due =
+        BTreeMap::from_iter(certus_ca::due(view, now, usize::MAX, |due| Ok(Some((due.node, due.renew_by))))?);
+    for (role, kind) in ROLES {
+        for node in certus_ca::active_of_role(view, role)? {
+            // An operator has no deadline.
+            if let Some(not_after) = expiry_of_node(view, &node, connected)?
+                && (role != Role::Client || now <= not_after)
+            {
+                add(kind, not_after, due.get(&node.identity).copied().unwrap_or(not_after), &|| {
+                    node.identity.id.to_string()
+                });
+            }
+        }
+    }
+    for holder in certus_ca::holders_except_nodes(view, now)? {
+        if let Some((kind, not_after, renew_by)) = expiry_of(view, &holder)? {
+            add(kind, not_after, renew_by, &|| holder.name());
+        }
     }
     Ok(kinds)
+}
+
+/// Returns the expiry of a node's newest certificate; `None` if lists leave it out.
+fn expiry_of_node(
+    view: &dyn View,
+    node: &NodeRecord,
+    connected: &Connected,
+) -> Result<Option<UnixTime>, StoreError> {
+    Ok(match connected.get(&node.identity) {
+        // Each certificate is on another page of the store. A revocation would have ended the stream.
+        Some(presence)
+            if presence.not_after > 0 && presence.serial_end == serial_end(&node.newest.serial) =>
+        {
+            Some(UnixTime::from_secs(presence.not_after))
+        }
+        None if certus_ca::is_transient_node(view, node)? => None,
+        _ => certus_ca::cert(view, &node.newest)?
+            .filter(|cert| cert.revoked.is_none())
+            .map(|cert| cert.not_after),
+    })
 }
 
 /// Returns the kind of a certificate that is no node's, its expiry, and when its renewal is late; `None` if lists leave

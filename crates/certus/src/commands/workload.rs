@@ -71,7 +71,7 @@ async fn allow(context: &Context, args: &AllowWorkload) -> Result<Exit, Diagnost
 
 async fn list(context: &Context) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;
-    let rules = managers.workload_rules().await?;
+    let rules = managers.workload_rules("").await?;
     context.terminal.report(&data(managers.cluster(), &rules), || match rules.is_empty() {
         true => "no workload is allowed; add one: certus workload allow NAME --on WORKER".to_owned(),
         false => format!("{}\n{}", text(&rules), count(rules.len() as u64, "rule")),
@@ -108,7 +108,7 @@ async fn forbid(context: &Context, args: &ForbidWorkload) -> Result<Exit, Diagno
         format!("forbidden {id}   {revoked} revoked{more}")
     });
     if !args.on.is_empty() {
-        let rules = managers.workload_rules().await.unwrap_or_default().into_iter();
+        let rules = managers.workload_rules(&report.workload).await.unwrap_or_default().into_iter();
         let left: Vec<String> =
             rules.filter(|rule| rule.workload == report.workload).map(|rule| rule.nodes).collect();
         if !left.is_empty() {

@@ -24,7 +24,7 @@ impl ManagerClient {
     /// Returns all that is known of the workload `name`.
     pub async fn workload(&self, name: &str) -> CallResult<Workload> {
         let path = format!("workload/{name}");
-        let (rules, certs) = tokio::join!(self.workload_rules(), self.find_certs(&path));
+        let (rules, certs) = tokio::join!(self.workload_rules(name), self.find_certs(&path));
         let rules = Vec::from_iter(rules?.into_iter().filter(|rule| rule.workload == name));
         let certs = match certs {
             Err(why) if why.code == error_code::UNKNOWN_NODE => Vec::new(),
@@ -41,10 +41,12 @@ impl ManagerClient {
         Ok(Workload { name: name.to_owned(), identity, rules, certs, failures })
     }
 
-    /// Returns the rules of all workloads.
-    pub async fn workload_rules(&self) -> CallResult<Vec<v1::WorkloadRule>> {
-        let answer =
-            self.api.cluster(async |mut c| c.list_workloads(v1::ListWorkloadsRequest {}).await).await;
-        self.explain_result(answer).map(|list| list.rules)
+    /// Returns the rules of the workloads whose names begin with `prefix`.
+    pub async fn workload_rules(&self, prefix: &str) -> CallResult<Vec<v1::WorkloadRule>> {
+        let request = v1::ListWorkloadsRequest { prefix: prefix.to_owned() };
+        let answer = self.api.cluster(async |mut c| c.list_workloads(request).await).await;
+        let mut rules = self.explain_result(answer)?.rules;
+        rules.retain(|rule| rule.workload.starts_with(prefix));
+        Ok(rules)
     }
 }

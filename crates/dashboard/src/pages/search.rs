@@ -43,11 +43,11 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
     };
     let is_token = name.len() >= TOKEN_DIGITS_MIN && name.bytes().all(|digit| digit.is_ascii_hexdigit());
     let all_tokens = async { if is_token { managers.tokens().await } else { Ok(Vec::new()) } };
-    let (found_nodes, services, by_serial, all_workloads, all_rules, all_tokens) = tokio::join!(
+    let (found_nodes, services, by_serial, of_workloads, all_rules, all_tokens) = tokio::join!(
         managers.nodes(of_nodes),
         of_services(false),
         by_serial,
-        managers.workload_rules(),
+        managers.workload_rules(name),
         managers.rules(),
         all_tokens
     );
@@ -63,7 +63,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
         .map(|cert| certs::row(visit, cert));
     let found_certs = of_serial
         .chain(by_serial.services.iter().chain(&services.services).map(|cert| certs::service(visit, cert)));
-    let (all_workloads, all_rules, all_tokens) = (all_workloads?, all_rules?, all_tokens?);
+    let (of_workloads, all_rules, all_tokens) = (of_workloads?, all_rules?, all_tokens?);
     let of_name = Tokens { prefix, ..Tokens::default() };
     let more = |list: &str, prefix: &str, next: &[u8]| {
         Vec::from_iter((!next.is_empty()).then(|| ("More", address(list, &[("prefix", prefix)]))))
@@ -73,14 +73,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
             links: more("/nodes", name, &found_nodes.next),
             ..table("Nodes", &nodes::HEADINGS, found_nodes.nodes.iter().map(|node| nodes::row(visit, node)))
         },
-        table(
-            "Workloads",
-            &workloads::HEADINGS,
-            all_workloads
-                .iter()
-                .filter(|rule| rule.workload.starts_with(name))
-                .map(|rule| workloads::row(visit, rule)),
-        ),
+        table("Workloads", &workloads::HEADINGS, of_workloads.iter().map(|rule| workloads::row(visit, rule))),
         Table {
             links: more("/certs", path, &services.next),
             ..table("Certificates", &certs::HEADINGS, found_certs)

@@ -12,7 +12,7 @@ use crate::visit::Visit;
 pub(super) const HEADINGS: [&str; 6] = ["Workload", "Allowed on", "State", "Workers", "By", "Allowed"];
 
 pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
-    let mut rules = visit.managers.workload_rules().await?;
+    let mut rules = visit.managers.workload_rules("").await?;
     rules.sort_by_key(WorkloadState::of_rule);
     let if_empty = "No workload is allowed. To give an application an identity of its own: `certus workload allow --help`";
     let table = Table {

@@ -230,8 +230,8 @@ impl v1::cluster_server::Cluster for Cluster {
         Ok(Response::new(reply))
     }
 
-    async fn list_workloads(&self, _request: Request<v1::ListWorkloadsRequest>) -> Answer<v1::WorkloadList> {
-        self.workloads_with_failures().await.map(Response::new)
+    async fn list_workloads(&self, request: Request<v1::ListWorkloadsRequest>) -> Answer<v1::WorkloadList> {
+        self.workloads_with_failures(&request.get_ref().prefix).await.map(Response::new)
     }
 
     async fn list_tokens(&self, request: Request<v1::ListRequest>) -> Answer<v1::TokenList> {

@@ -192,7 +192,7 @@ pub(super) fn offline(
         let next = context.state.scan(|view| {
             let page = certus_ca::list_nodes(view, &filter, after.as_ref(), PAGE)?;
             for node in page.items.iter().filter(|node| !connected.contains_key(&node.identity)) {
-                if certus_ca::is_transient(view, &node.identity)? {
+                if certus_ca::is_transient_node(view, node)? {
                     ended += 1;
                 // One whose certificate is revoked cannot come back by itself, and its peers refuse it.
                 } else if offline.len() < NAMED_MAX && certus_ca::revocation(view, &node.newest)?.is_none() {

@@ -16,6 +16,7 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{CertId, Lifetime, San, SpiffeId, TokenId, UnixTime, error_code};
 use certus_server_core::state::replicated_state::StateError;
 use certus_wire::{cert_id_to_wire, parsed, v1};
+use futures_util::{StreamExt, stream};
 use tracing::info;
 
 use super::page::{cursor, page_of};
@@ -27,6 +28,8 @@ use crate::public_port::crl_routes::ROOTS_PATH;
 /// reply.
 const READY_WITHIN: Duration = Duration::from_secs(4);
 const READY_CHECK: Duration = Duration::from_millis(100);
+/// The most requests for a renewal that wait for the log at once.
+const RENEWALS_AT_ONCE: usize = 256;
 /// The prefix of cursors among the tokens for services, which are listed after the tokens for nodes. A cursor
 /// among the tokens for nodes has six bytes, so the two cannot be confused.
 const SERVICES: &[u8] = b"service";
@@ -183,18 +186,17 @@ pub(super) async fn request_renewal(
     }
     let mut certs = context.state.scan(|view| kept_by_workers(view, name, context.state.now()))?;
     certs.insert(cert.cert);
-    for (done, cert) in certs.into_iter().enumerate() {
-        let requested =
-            context.services.propose(ServiceCommand::RequestRenewal { cert, by: by.clone() }).await;
-        requested.map_err(|error| match done {
-            0 => error.explain(),
-            _ => error.explain().after(
-                "some owners of certificates with this name were asked to renew",
-                "repeat the command",
-            ),
-        })?;
+    let request = |cert| context.services.propose(ServiceCommand::RequestRenewal { cert, by: by.clone() });
+    // Together, so that they share a write to the log.
+    let outcomes = stream::iter(certs).map(request).buffered(RENEWALS_AT_ONCE).collect::<Vec<_>>().await;
+    let has_asked_some = outcomes.iter().any(Result::is_ok);
+    match outcomes.into_iter().find_map(Result::err) {
+        None => Ok(()),
+        Some(error) if has_asked_some => Err(error
+            .explain()
+            .after("some owners of certificates with this name were asked to renew", "repeat the command")),
+        Some(error) => Err(error.explain()),
     }
-    Ok(())
 }
 
 /// Returns the current certificates with this name that workers keep. Several entries and workers can share a name.

@@ -193,7 +193,7 @@ impl Holder {
 
 /// Returns true if `node` is a pod. A sidecar of an earlier version joined with a token that a manager created,
 /// and managers create tokens for no other worker.
-fn is_pod(view: &dyn View, node: &NodeRecord) -> Result<bool, StoreError> {
+pub(crate) fn is_pod(view: &dyn View, node: &NodeRecord) -> Result<bool, StoreError> {
     let Some(id) = &node.admitted_by else {
         return Ok(admission(view, &node.identity)?.is_some_and(|admission| admission.is_pod()));
     };

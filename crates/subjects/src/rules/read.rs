@@ -5,7 +5,7 @@ use certus_pki::{NodeId, Role, SpiffeId, UnixTime};
 use super::{ADMISSION_RULES, ADMISSIONS, Admission, AdmissionRule, RuleRecord, TokenSubject};
 use crate::audit::{Event, LifeCycleEvent};
 use crate::history::{Enrolment, History, Topic};
-use crate::nodes::{HolderKind, NODES, NodeRecord, NodeState, node, node_holder};
+use crate::nodes::{NODES, NodeRecord, NodeState, is_pod, node};
 use crate::store::{StoreError, View};
 
 /// Returns all rules, by name.
@@ -57,13 +57,14 @@ pub(super) fn blocked_clients(
 /// Returns true for an active, short-lived worker: a pod, or a worker that a join rule has enrolled. If such a worker is not
 /// connected, it has most likely terminated.
 pub fn is_transient(view: &dyn View, identity: &SpiffeId) -> Result<bool, StoreError> {
-    if identity.role != Role::Worker
-        || node(view, identity)?.is_none_or(|node| node.state != NodeState::Active)
-    {
-        return Ok(false);
-    }
-    Ok(admission(view, identity)?.is_some()
-        || node_holder(view, identity)?.is_some_and(|holder| holder.kind() == HolderKind::Pod))
+    node(view, identity)?.map_or(Ok(false), |node| is_transient_node(view, &node))
+}
+
+/// Does the same as [`is_transient`] for a record that the caller has.
+pub fn is_transient_node(view: &dyn View, node: &NodeRecord) -> Result<bool, StoreError> {
+    Ok(node.identity.role == Role::Worker
+        && node.state == NodeState::Active
+        && (admission(view, &node.identity)?.is_some() || is_pod(view, node)?))
 }
 
 /// Returns true if the rule of `admission` is for people, or was so before its removal.

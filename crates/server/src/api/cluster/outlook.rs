@@ -2,28 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use certus_ca::NodeRecord;
 use certus_ca::store::{StoreError, View};
 use certus_client::view::judgement::{self, State};
 
-use certus_pki::{Certificate, Role, UnixTime};
+use certus_pki::{Certificate, UnixTime};
 use certus_server_core::state::view::Connected;
-use certus_wire::traffic::serial_end;
+
 use certus_wire::v1;
 
 use crate::expiries::{self, Expiries};
 
 /// The most periods in a request.
 const PERIODS_MAX: usize = 64;
-/// The kind that the nodes of each role count for.
-const ROLES: [(Role, &str); 3] =
-    [(Role::Worker, "worker"), (Role::Manager, "manager"), (Role::Client, "operator")];
 
 pub(super) fn read(
     view: &dyn View,
     ends: &[i64],
     connected: &Connected,
-    others: &Expiries,
+    certs: &Expiries,
     now: UnixTime,
 ) -> Result<v1::OutlookReply, StoreError> {
     let ends = &ends[..ends.len().min(PERIODS_MAX)];
@@ -48,20 +44,12 @@ pub(super) fn read(
     let is_late = |not_after, renew_by| {
         judgement::Certificate { not_after, renew_by, ..Default::default() }.state(now) != State::Ok
     };
-    let due = certus_ca::due(view, now, usize::MAX, |due| Ok(Some((due.node, due.renew_by))))?;
-    let due = BTreeMap::from_iter(due);
-    for (role, kind) in ROLES {
-        for node in certus_ca::active_of_role(view, role)? {
-            let Some(not_after) = expiry_of_node(view, &node, connected)? else { continue };
-            // An operator has no deadline, and renews with the next command or login.
-            if role != Role::Client || now <= not_after {
-                let is_late = is_late(not_after, due.get(&node.identity).copied().unwrap_or(not_after));
-                count(kind, not_after, is_late, &|| node.identity.id.to_string());
-            }
-        }
-    }
-    for (kind, of_kind) in others.get(view, (), |view| expiries::read(view, now))?.iter() {
-        for (not_after, renew_by) in of_kind.times.iter().filter(|(not_after, _)| now <= *not_after) {
+    for (kind, of_kind) in certs.get(view, (), |view| expiries::read(view, connected, now))?.iter() {
+        // A daemon's expired certificate needs attention. An operator renews with the next command or login.
+        let counts_expired = matches!(*kind, "worker" | "manager");
+        for (not_after, renew_by) in
+            of_kind.times.iter().filter(|(not_after, _)| counts_expired || now <= *not_after)
+        {
             count(kind, *not_after, is_late(*not_after, *renew_by), &|| of_kind.first.clone());
         }
     }
@@ -91,24 +79,4 @@ pub(super) fn read(
         });
     }
     Ok(v1::OutlookReply { kinds: kinds.into_values().collect() })
-}
-
-/// Returns the expiry of a node's newest certificate; `None` if lists leave it out.
-fn expiry_of_node(
-    view: &dyn View,
-    node: &NodeRecord,
-    connected: &Connected,
-) -> Result<Option<UnixTime>, StoreError> {
-    Ok(match connected.get(&node.identity) {
-        // Each certificate is on another page of the store. A revocation would have ended the stream.
-        Some(presence)
-            if presence.not_after > 0 && presence.serial_end == serial_end(&node.newest.serial) =>
-        {
-            Some(UnixTime::from_secs(presence.not_after))
-        }
-        None if certus_ca::is_transient(view, &node.identity)? => None,
-        _ => certus_ca::cert(view, &node.newest)?
-            .filter(|cert| cert.revoked.is_none())
-            .map(|cert| cert.not_after),
-    })
 }

@@ -27,7 +27,7 @@ impl Cluster {
         };
         self.propose(&Command::Service(command)).await?;
         info!(%workload, on, %by, "a workload is allowed");
-        self.workloads(Some(&workload))
+        self.workloads(self.context.state.read(|view| certus_ca::workload_rules(view, Some(&workload)))?)
     }
 
     pub(super) async fn forbid(
@@ -44,9 +44,11 @@ impl Cluster {
         Ok(self.event_reply(revision, effects).await)
     }
 
-    /// Returns all rules, with the failures that workers report.
-    pub(super) async fn workloads_with_failures(&self) -> Result<v1::WorkloadList, Status> {
-        let mut list = self.workloads(None)?;
+    /// Returns the rules of the workloads with this prefix, and the failures that workers report.
+    pub(super) async fn workloads_with_failures(&self, prefix: &str) -> Result<v1::WorkloadList, Status> {
+        let mut rules = self.context.state.scan(|view| certus_ca::workload_rules(view, None))?;
+        rules.retain(|rule| rule.workload.as_str().starts_with(prefix));
+        let mut list = self.workloads(rules)?;
         if list.rules.is_empty() {
             return Ok(list);
         }
@@ -60,21 +62,16 @@ impl Cluster {
         Ok(list)
     }
 
-    /// Returns the rules of one workload, or of all.
-    pub(super) fn workloads(&self, only: Option<&NodeId>) -> Result<v1::WorkloadList, Status> {
-        let now = self.context.state.now();
-        let (rules, certs) = self.context.state.scan(|view| {
-            let rules = certus_ca::workload_rules(view, only)?;
-            let certs = match only {
-                Some(workload) => certus_ca::with_any_name(view, [format!("workload/{workload}")], now)?,
-                None => certus_ca::dependents_of(
-                    view,
-                    |worker| rules.iter().any(|rule| rule.matches(&worker.id)),
-                    now,
-                )?,
-            };
-            Ok((rules, certs))
-        })?;
+    /// Returns `rules`, each with the workers that run its workload.
+    fn workloads(&self, rules: Vec<WorkloadRule>) -> Result<v1::WorkloadList, Status> {
+        if rules.is_empty() {
+            return Ok(v1::WorkloadList::default());
+        }
+        let paths = rules.iter().map(|rule| format!("workload/{}", rule.workload));
+        let certs = self
+            .context
+            .state
+            .scan(|view| certus_ca::with_any_name(view, paths, self.context.state.now()))?;
         let mut running: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
         for cert in certs {
             if let ServiceHolder::Workload { node, workload } = cert.holder {
