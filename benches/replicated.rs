@@ -82,6 +82,7 @@ impl Issuing {
         let data_dir = cluster.data_dir("m1");
         let data_dir = data_dir.to_str().ok_or("the directory's name is not text")?.to_owned();
         cluster.members[0].process = Some(Child::start(&["single", &data_dir])?);
+        cluster.trust_what_they_trust(2).await?;
         let channels = cluster.channels(CLIENTS).await?;
         Ok(Issuing { cluster, channels, _dir: dir })
     }

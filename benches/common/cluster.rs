@@ -217,7 +217,7 @@ impl Cluster {
     }
 
     /// Updates the bundle once it has so many issuers. Each manager adds one, and then the next, which certifies the manager.
-    async fn trust_what_they_trust(&mut self, issuers: usize) -> Result<(), Failure> {
+    pub(crate) async fn trust_what_they_trust(&mut self, issuers: usize) -> Result<(), Failure> {
         let channel = self.channel(self.members[0].address).await?;
         let mut client = ClusterClient::new(channel);
         loop {
