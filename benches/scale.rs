@@ -121,8 +121,10 @@ pub(crate) fn main() -> Result<(), Failure> {
     )
     .at_most(20.0)
     .print();
-    Figure::new("the same during a root rotation", large.status_in_rotation, "ms").at_most(20.0).print();
-    Figure::new("wall time of the first status of that rotation", large.first_in_rotation, "s").print();
+    Figure::new("`cluster status` during a root rotation", large.status_in_rotation, "ms")
+        .at_most(20.0)
+        .print();
+    Figure::new("wall time of the first status of a root rotation", large.first_in_rotation, "s").print();
     if let Some((ratio, what, _, large)) = rows.iter().find(|(_, what, ..)| QUESTIONS.contains(what)) {
         let what = format!("the worst question at ten times the size: `{}`", what.replace('#', "1"));
         Figure::ratio(what, *ratio).at_most(1.5).being(**large, "ms").print();
