@@ -16,7 +16,7 @@ tests:
               job: 'certus'
             exp_annotations:
               summary: 'm1:9743 does not answer Prometheus'
-              description: 'Run systemctl status on that machine, then read the log.'
+              description: 'Run systemctl status on that machine, then read the log. If all nodes are away, check the worker that fetches their metrics.'
   - interval: 1m
     input_series:
       - series: 'certus_certificate_unsaved{instance="w1:9744"}'
@@ -157,6 +157,22 @@ tests:
             exp_annotations:
               summary: '2 services of prod have a replica that is down'
               description: 'certus service list names them (CT-3117).'
+  - interval: 1m
+    input_series:
+      - series: 'certus_cluster_info{instance="m1:9743",cluster="prod"}'
+        values: '1x30'
+      - series: 'certus_manager_alarms{instance="m1:9743", alarm="worker_away", severity="warning"}'
+        values: '2x30'
+    alert_rule_test:
+      - alertname: CertusWorkersOffline
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: 'prod'
+            exp_annotations:
+              summary: '2 workers of prod are connected to no manager'
+              description: 'certus cluster status names them (CT-3321).'
   - interval: 1m
     input_series:
       - series: 'certus_cluster_info{instance="m1:9743",cluster="prod"}'

@@ -10,7 +10,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $labels.instance }} does not answer Prometheus'
-          description: 'Run systemctl status on that machine, then read the log.'
+          description: 'Run systemctl status on that machine, then read the log. If all nodes are away, check the worker that fetches their metrics.'
       - alert: CertusNotReady
         expr: 'certus_ready == 0'
         for: 5m
@@ -130,6 +130,14 @@ groups:
         annotations:
           summary: '{{ $value }} services of {{ $labels.cluster }} have a replica that is down'
           description: 'certus service list names them (CT-3117).'
+      - alert: CertusWorkersOffline
+        expr: 'max by (cluster) (certus_manager_alarms{alarm="worker_away"} * on (job, instance) group_left (cluster) certus_cluster_info) > 0'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} workers of {{ $labels.cluster }} are connected to no manager'
+          description: 'certus cluster status names them (CT-3321).'
       - alert: CertusRenewalsFail
         expr: 'increase(certus_renewals_total{outcome="failed"}[1h]) > 3 and ignoring (outcome) increase(certus_renewals_total{outcome="ok"}[1h]) == 0'
         labels:

@@ -13,7 +13,8 @@ pub(crate) mod withdrawal;
 use std::net::IpAddr;
 
 use certus_pki::{Certificate, UnixTime};
-use certus_subjects::audit::Event;
+use certus_subjects::audit::{Event, LifeCycleEvent};
+use certus_subjects::blocks::BlockTarget;
 use certus_subjects::decision::{Abort, ChangeSet, Refusal, Reply, initialised_cluster, separate_refusal};
 use certus_subjects::history::History;
 use certus_subjects::nodes::{self, Target};
@@ -112,6 +113,7 @@ pub(crate) fn execute(
     if !repeats_history(command) {
         journal::note_withdrawals(&mut change_set)?;
     }
+    name_revoked_nodes(&mut change_set)?;
     note_history(&mut change_set)?;
     apps::update_indexes(&mut change_set)?;
     // A caller that waits for this revision then also waits until the nodes have the journal entries.
@@ -119,6 +121,32 @@ pub(crate) fn execute(
         *revision = change_set.next_epoch().revision.max(*revision);
     }
     Ok((reply, change_set.finish()?))
+}
+
+/// Adds audit records for the nodes that the command has revoked by their token, their rule, their address or an incident.
+fn name_revoked_nodes(change_set: &mut ChangeSet<'_>) -> Result<(), StoreError> {
+    const NODES_PER_RECORD: usize = 50;
+    if change_set.revoked_nodes.is_empty() || !change_set.has_safe_defaults()? {
+        return Ok(());
+    }
+    let mut unnamed = change_set.revoked_nodes.clone();
+    for record in &change_set.audited {
+        if let Event::NodeRevoked { node, .. }
+        | Event::ManagerRemoved { node, .. }
+        | Event::LifeCycle(
+            LifeCycleEvent::CompromiseReported { node }
+            | LifeCycleEvent::Forgotten { node }
+            | LifeCycleEvent::Blocked { target: BlockTarget::Id(node), .. },
+        ) = &record.event
+        {
+            unnamed.remove(node);
+        }
+    }
+    for nodes in Vec::from_iter(unnamed).chunks(NODES_PER_RECORD) {
+        let event = Event::LifeCycle(LifeCycleEvent::NodesRevoked { nodes: nodes.to_vec() });
+        change_set.audit(change_set.by.clone(), event, None);
+    }
+    Ok(())
 }
 
 /// Adds this command's events to the history that later decisions read.

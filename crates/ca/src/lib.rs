@@ -64,9 +64,10 @@ pub use certus_subjects::nodes::{
 pub use certus_subjects::roots::{
     AdoptCa, AdoptedCert, AdoptedIssuer, Company, CompanyState, NameLimits, RootPlace, RootRecord,
     RootRotation, RootSignature, RotateRoot, adopted_ca, adopted_cert, adopted_certs, adopted_issuer,
-    adopted_issuers, all_roots, bundle, bundle_at, company, current_roots, find_adopted_certs, is_loopback,
-    is_signature_revoked, name_limits, names_outside, root, root_awaiting_lists, root_place, root_rotation,
-    root_signatures, rotation_loses_company, signing_root, untrusted_adopted_issuers, valid_signatures,
+    adopted_issuers, all_roots, bundle, bundle_at, company, current_roots, find_adopted_certs,
+    has_deleted_root_key, is_loopback, is_signature_revoked, name_limits, names_outside, root,
+    root_awaiting_lists, root_place, root_rotation, root_signatures, rotation_loses_company, signing_root,
+    untrusted_adopted_issuers, valid_signatures,
 };
 pub use certus_subjects::rules::{
     Admission, AdmissionRule, Candidate, Condition, Difference, Granted, Login, LoginClient, NoRule, Reach,

@@ -117,6 +117,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         Command::Node(NodeCommand::Audit(audit)) => node::audit::run(context, &audit),
         Command::Node(NodeCommand::Connections(node)) => node::connections::connections(context, node).await,
         Command::Node(NodeCommand::Strict(node)) => node::connections::strict(context, node).await,
+        Command::Node(NodeCommand::Reload(node)) => node::reload::run(context, node).await,
         Command::Node(NodeCommand::Shadow(shadow)) => node::connections::shadow(context, shadow).await,
         Command::Manager(ManagerCommand::Join(join)) => manager::join::run(context, *join).await,
         Command::Manager(ManagerCommand::AllowReads(args)) => manager::allow_reads::run(context, args).await,

@@ -26,6 +26,8 @@ pub enum State {
     Skipped,
     /// Nothing is wrong.
     Ok,
+    /// Nothing is wrong, but an operator has something to do. Only a finding has this state.
+    Notice,
     /// It works, but needs attention.
     Warning,
     /// It does not work, or will soon fail.
@@ -38,6 +40,7 @@ impl State {
         match self {
             State::Skipped => "skipped",
             State::Ok => "ok",
+            State::Notice => "notice",
             State::Warning => "warning",
             State::Failure => "failure",
         }
@@ -69,7 +72,12 @@ impl Check {
 
     /// Creates a result from the findings; `seen` is the summary.
     fn of(name: &'static str, seen: impl Into<String>, findings: Vec<Finding>) -> Check {
-        let state = findings.iter().map(|finding| finding.state).max().unwrap_or(State::Ok);
+        let state = findings
+            .iter()
+            .map(|finding| finding.state)
+            .filter(|state| *state != State::Notice)
+            .max()
+            .unwrap_or(State::Ok);
         Check { name, state, summary: seen.into(), findings }
     }
 }
@@ -92,11 +100,8 @@ pub async fn run_checks(targets: &Targets, asked: &Doctor) -> Vec<Check> {
         machine::permissions(targets),
         cluster::reachability(&replies),
         identity::check(targets),
-        cluster::issuing(&replies),
-        cluster::renewals(&replies),
+        cluster::alarms(&replies),
         operators::check(&replies),
-        cluster::copies(&replies),
-        cluster::routes(&replies),
         machine::disk(targets, asked.min_free),
         store::check(targets, &processes),
         process::limits(targets, &processes),

@@ -99,7 +99,7 @@ impl FixedKeys {
             keys.into_iter().filter_map(|(key, differs)| differs.then_some(key)).collect();
         let why =
             Diagnostic::new(error_code::CONFIGURATION, "these settings cannot change while the node runs");
-        (!changed.is_empty()).then(|| why.fact("changed", changed.join(", ")).hint("restart the node"))
+        (!changed.is_empty()).then(|| why.fact("changed", changed.join(", ")).hint("undo that, or restart the node. A worker with another `id` or `data_dir` is a new node, and needs its own join token"))
     }
 }
 

@@ -12,16 +12,11 @@ use crate::visit::Visit;
 /// The field that the form of a dry run adds.
 const CONFIRMED: &str = "confirmed";
 /// The field that tells that form from all others, so that a reload repeats no change.
-const ONCE: &str = "form";
+pub(crate) const ONCE: &str = "form";
 
 /// Runs the action at the path of `visit`, if there is one.
 pub(crate) async fn run(visit: &Visit) -> Result<Option<Page>, Diagnostic> {
     require(visit, Grant::Operate)?;
-    let once = visit.get(ONCE);
-    if !once.is_empty() && !visit.session.take_form(once) {
-        let why = Diagnostic::new(error_code::USAGE, "this form was already sent, so nothing more was done");
-        return Err(why.hint("start again from the list"));
-    }
     let page = match visit.path.as_str() {
         "/revoke" => nodes::revoke(visit).await,
         "/rotate" => nodes::rotate(visit).await,
@@ -31,9 +26,6 @@ pub(crate) async fn run(visit: &Visit) -> Result<Option<Page>, Diagnostic> {
         "/revoke-token" => tokens::revoke(visit).await,
         _ => return Ok(None),
     };
-    if page.as_ref().is_err_and(|why| why.code == error_code::USAGE) {
-        visit.session.return_form(once);
-    }
     page.map(Some)
 }
 
@@ -56,7 +48,7 @@ fn is_confirmed(visit: &Visit) -> bool {
 /// Returns the form of a dry run, with the parameters `kept` of the first form.
 fn confirmation(visit: &Visit, button: &'static str, kept: &[&'static str], cancel: &'static str) -> Form {
     let kept = kept.iter().map(|name| (*name, visit.get(name).to_owned()));
-    let hidden = kept.chain([(CONFIRMED, "yes".to_owned()), (ONCE, visit.session.new_form())]).collect();
+    let hidden = kept.chain([(CONFIRMED, "yes".to_owned()), (ONCE, visit.session.forms.open())]).collect();
     Form { hidden, cancel, tone: Tone::Good, ..Form::post(&visit.path, button, "") }
 }
 

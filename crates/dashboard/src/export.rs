@@ -4,37 +4,42 @@ use certus_pki::escape;
 
 use crate::page::{Cell, Style, Table};
 
+/// A column of a file: its heading, the place of its cell in a row, and true for the cell's second line.
+type Column = (&'static str, usize, bool);
+
 pub(crate) fn csv(table: &Table) -> String {
-    let line =
-        |values: Vec<String>| values.iter().map(|value| field(value)).collect::<Vec<_>>().join(",") + "\r\n";
-    let headings =
-        table.headings.iter().filter(|heading| !heading.is_empty()).map(|heading| (*heading).to_owned());
-    let rows = table.rows.iter().map(|row| line(values(table, row).map(|(_, value)| value).collect()));
-    std::iter::once(line(headings.collect())).chain(rows).collect()
+    let columns = columns(table);
+    let line = |value: &dyn Fn(&Column) -> String| {
+        Vec::from_iter(columns.iter().map(|column| field(&value(column)))).join(",") + "\r\n"
+    };
+    let rows = table.rows.iter().map(|row| line(&|column| value(row, column).to_owned()));
+    std::iter::once(line(&|(heading, ..)| (*heading).to_owned())).chain(rows).collect()
 }
 
 pub(crate) fn json(table: &Table) -> String {
-    let key = |heading: &str| heading.to_lowercase().replace(' ', "_");
+    let columns = columns(table);
     let row = |row: &Vec<Cell>| -> serde_json::Map<String, serde_json::Value> {
-        let is_number = |heading| {
-            table.headings.iter().zip(row).any(|(one, cell)| *one == heading && cell.style == Style::Number)
+        let entry = |column @ &(heading, place, _): &Column| {
+            let text = value(row, column);
+            let number = text.parse::<u64>().ok().filter(|_| row[place].style == Style::Number);
+            (heading.to_lowercase().replace(' ', "_"), number.map_or_else(|| text.into(), Into::into))
         };
-        let typed = |heading, value: String| {
-            value.parse::<u64>().ok().filter(|_| is_number(heading)).map_or_else(|| value.into(), Into::into)
-        };
-        values(table, row).map(|(heading, value)| (key(heading), typed(heading, value))).collect()
+        columns.iter().map(entry).collect()
     };
     let rows: Vec<_> = table.rows.iter().map(row).collect();
     escape::json(&serde_json::json!({ "rows": rows, "more": table.is_cut }).to_string()).into_owned() + "\n"
 }
 
-fn values<'a>(table: &'a Table, row: &'a [Cell]) -> impl Iterator<Item = (&'static str, String)> + 'a {
-    let value = |cell: &Cell| match cell.below.as_str() {
-        below if !below.is_empty() && cell.style != Style::Word => format!("{}: {below}", cell.value()),
-        _ => cell.value().to_owned(),
-    };
-    let cells = table.headings.iter().zip(row).filter(|(heading, _)| !heading.is_empty());
-    cells.map(move |(heading, cell)| (*heading, value(cell)))
+/// Returns the columns of the table, and after them those of its second lines.
+fn columns(table: &Table) -> Vec<Column> {
+    let own = table.headings.iter().enumerate().map(|(place, heading)| (*heading, place, false));
+    let first = table.rows.first().into_iter().flatten().enumerate();
+    let second = first.map(|(place, cell)| (cell.below_heading, place, true));
+    own.chain(second).filter(|(heading, ..)| !heading.is_empty()).collect()
+}
+
+fn value<'a>(row: &'a [Cell], &(_, place, is_second): &Column) -> &'a str {
+    if is_second { &row[place].below } else { row[place].value() }
 }
 
 /// Quotes a field. An apostrophe keeps spreadsheets from taking it for a formula, also where they split at semicolons.

@@ -35,6 +35,14 @@ pub(crate) struct Page {
     pub(crate) blocks: Vec<Block>,
 }
 
+/// A response that can be sent twice.
+#[derive(Clone)]
+pub(crate) struct Reply {
+    pub(crate) status: axum::http::StatusCode,
+    pub(crate) headers: axum::http::HeaderMap,
+    pub(crate) body: String,
+}
+
 /// A page with its frame.
 #[derive(Template)]
 #[template(path = "page.html")]
@@ -124,6 +132,10 @@ pub(crate) struct Table {
 impl Table {
     pub(crate) fn new(title: &'static str, headings: &[&'static str], if_empty: &'static str) -> Table {
         Table { title, headings: headings.to_vec(), if_empty, ..Table::default() }
+    }
+
+    fn heading(&self, column: &usize) -> &'static str {
+        self.headings.get(*column).copied().unwrap_or_default()
     }
 
     fn is_number(&self, column: &usize) -> bool {

@@ -1,19 +1,17 @@
 //! The operator behind the dashboard, and the client that asks the managers in that name.
 
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use certus_client::home::Home;
 use certus_client::operator::ManagerClient;
 use certus_pki::{Diagnostic, Grant, SpiffeId, error_code};
 
+use crate::page::Reply;
+use crate::sent_forms::SentForms;
+
 /// A client is replaced after this time. As with each command, that renews the certificate when it is due, and takes
 /// up new roots and managers.
 const CLIENT_LIFETIME: Duration = Duration::from_secs(30);
-/// The most dry runs that wait for their confirmation.
-const OPEN_FORMS_MAX: usize = 1_000;
 
 /// The options of a dashboard.
 pub struct Options {
@@ -37,8 +35,7 @@ pub(crate) struct Session {
     pub(crate) options: Options,
     pub(crate) operator: SpiffeId,
     client: tokio::sync::Mutex<Option<Client>>,
-    forms_made: AtomicU64,
-    open_forms: Mutex<VecDeque<String>>,
+    pub(crate) forms: SentForms<Reply>,
 }
 
 struct Client {
@@ -52,31 +49,7 @@ impl Session {
     pub(crate) fn new(options: Options) -> Result<Session, Diagnostic> {
         let operator = options.home.require_identity()?.identity;
         let client = tokio::sync::Mutex::default();
-        Ok(Session { options, operator, client, forms_made: AtomicU64::new(0), open_forms: Mutex::default() })
-    }
-
-    /// Returns the name of a form that can be sent once.
-    pub(crate) fn new_form(&self) -> String {
-        let name = self.forms_made.fetch_add(1, Ordering::Relaxed).to_string();
-        self.return_form(&name);
-        name
-    }
-
-    /// Returns true the first time that a form is sent.
-    pub(crate) fn take_form(&self, name: &str) -> bool {
-        let mut forms = self.forms();
-        forms.iter().position(|form| form == name).and_then(|at| forms.remove(at)).is_some()
-    }
-
-    /// Lets a form be sent again, after it has changed nothing.
-    pub(crate) fn return_form(&self, name: &str) {
-        let mut forms = self.forms();
-        forms.push_front(name.to_owned());
-        forms.truncate(OPEN_FORMS_MAX);
-    }
-
-    fn forms(&self) -> MutexGuard<'_, VecDeque<String>> {
-        self.open_forms.lock().unwrap_or_else(PoisonError::into_inner)
+        Ok(Session { options, operator, client, forms: SentForms::new() })
     }
 
     /// Returns a client whose manager answers, and the grant by which pages offer changes.

@@ -21,7 +21,10 @@ const PAGE_CALLS: usize = 8;
 /// The parameters that are no filter.
 pub(crate) const AFTER: &str = "after";
 pub(crate) const FORMAT: &str = "format";
+/// The label of the fact by which an error names its field. No page shows that fact.
+pub(crate) const FIELD: &str = "field";
 
+#[derive(Clone)]
 pub(crate) struct Visit {
     pub(crate) session: Arc<Session>,
     pub(crate) managers: ManagerClient,
@@ -154,7 +157,9 @@ pub(crate) fn no_such_page() -> Diagnostic {
 }
 
 pub(crate) fn invalid(name: &str, why: &dyn std::fmt::Display) -> Diagnostic {
-    Diagnostic::new(error_code::USAGE, format!("the value of `{name}` is not valid")).fact("because", why)
+    Diagnostic::new(error_code::USAGE, format!("the value of `{name}` is not valid"))
+        .fact("because", why)
+        .fact(FIELD, name)
 }
 
 fn from_hex(text: &str) -> Option<Vec<u8>> {

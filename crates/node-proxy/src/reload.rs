@@ -73,6 +73,11 @@ impl Proxy {
     ) -> Result<Reloaded, ProxyError> {
         let wanted_credentials = wanted_credentials(&listeners, &peers);
         self.context.wallet.refresh_sources();
+        // Their earlier callers say nothing of who can connect now, and would keep `node shadow` from passing a rollback.
+        let mut with_other_transport = Vec::from_iter(currents(&self.listeners));
+        with_other_transport.retain(|old| {
+            listeners.iter().any(|new| new.name == old.spec.name && new.transport != old.spec.transport)
+        });
         // Everything that can fail comes first.
         let ports = Ipv4Ports::of(&listeners, &peers);
         let next = async {
@@ -87,6 +92,9 @@ impl Proxy {
             }
         };
         let mut done = Reloaded { added: new_listeners.len() + new_peers.len(), ..Reloaded::default() };
+        with_other_transport
+            .iter()
+            .for_each(|old| self.context.wallet.own().registry().forget_callers(&old.spec.name));
         let mut replaced_listeners = Vec::new();
         let mut replaced_peers = Vec::new();
         for next in &next_listeners {

@@ -1,5 +1,6 @@
-//! Reports which open connections another configuration would refuse, without applying it.
+//! Reports which open connections and recent callers another configuration would refuse, without applying it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
@@ -24,6 +25,10 @@ pub struct Shadow {
     pub live: usize,
     /// Those that it would refuse, with the reason.
     pub refused: Vec<(ConnectionInfo, Diagnostic)>,
+    /// The last connection of each recent peer that has no open one, with the reason for which it would be refused.
+    pub recent: Vec<(ConnectionInfo, Option<Diagnostic>)>,
+    /// True if the node has listeners or peer entries, and none has had a connection since its start.
+    pub is_unused: bool,
 }
 
 /// The listeners and peers of a proxy, with the replaced ones that still have connections. The current one
@@ -34,13 +39,18 @@ pub struct LiveEndpoints {
     /// Lets the candidate use what Vault has provided already.
     issued: Option<IssuedContext>,
     history: ListHistory,
+    /// The node's credentials in force, whose registry has the connections.
+    running: Credentials,
 }
 
 /// Each live endpoint with the one that would replace it, if any.
 #[derive(Default)]
 struct Comparison {
+    /// The current one of each listener comes before those that it has replaced.
     listeners: Vec<(Arc<Inbound>, Option<NextListener>)>,
     peers: Vec<(Arc<Outbound>, Option<Arc<Entries>>)>,
+    /// The addresses of the candidate's listeners, by name.
+    addresses: BTreeMap<String, String>,
 }
 
 #[derive(Clone)]
@@ -55,7 +65,14 @@ impl Proxy {
         let listeners = self.listeners.iter().map(Running::all).collect();
         let issued = self.context.wallet.issued().cloned();
         let history = self.context.wallet.history().clone();
-        LiveEndpoints { listeners, peers: self.peers.iter().map(Running::all).collect(), issued, history }
+        let running = self.context.wallet.own().clone();
+        LiveEndpoints {
+            listeners,
+            peers: self.peers.iter().map(Running::all).collect(),
+            issued,
+            history,
+            running,
+        }
     }
 }
 
@@ -76,10 +93,11 @@ impl LiveEndpoints {
             CredentialStore::new(own).with_issued(self.issued.clone()).with_history(self.history.detached());
         // Also stops the sources if this future is dropped.
         let sources = store.stops_with();
+        let running = self.running.clone();
         let comparison = self.compare(&store, listeners, peers).await;
         drop(sources);
         // Verifies a signature or two for each of up to ten thousand peers.
-        let checked = spawn_blocking(move || comparison.map(Comparison::check)).await;
+        let checked = spawn_blocking(move || comparison.map(|comparison| comparison.check(&running))).await;
         checked.unwrap_or_else(|_| Ok(Shadow::default()))
     }
 
@@ -89,7 +107,8 @@ impl LiveEndpoints {
         listeners: &[ListenerSpec],
         peers: &[PeerSpec],
     ) -> Result<Comparison, ProxyError> {
-        let mut comparison = Comparison::default();
+        let addresses = listeners.iter().map(|spec| (spec.name.clone(), spec.address.clone())).collect();
+        let mut comparison = Comparison { addresses, ..Comparison::default() };
         let mut used = Vec::new();
         for spec in listeners {
             let wanted_spec = CredentialSpec::by(&spec.tls, spec.plaintext);
@@ -137,26 +156,54 @@ fn removed<'a, E>(live: &'a [Vec<Arc<E>>], used: &'a [usize]) -> impl Iterator<I
 }
 
 impl Comparison {
-    fn check(self) -> Shadow {
+    fn check(self, own: &Credentials) -> Shadow {
         let mut shadow = Shadow::default();
+        let mut names = BTreeSet::new();
         for (endpoint, next) in &self.listeners {
-            let live = endpoint.server.connections();
-            match next {
-                None => shadow.refuse_all(live, &is_removed("listener", &endpoint.spec.name)),
-                Some(next) if next.transport != endpoint.spec.transport => {
-                    shadow.refuse_all(live, &has_other_transport(next.transport, endpoint.spec.transport));
+            let (server, live) = (&endpoint.server, endpoint.server.connections());
+            let next = match next {
+                None if let Some(address) = self.addresses.get(&endpoint.spec.name) => {
+                    let why = Diagnostic::new(
+                        error_code::CONFIGURATION,
+                        format!("the listener moves to {address}"),
+                    );
+                    Err(why.hint("its callers must use the new address"))
                 }
-                Some(next) => shadow.add(live.len(), next.server.shadow(&endpoint.server)),
+                None => Err(is_removed("listener", &endpoint.spec.name)),
+                Some(next) if next.transport != endpoint.spec.transport => {
+                    Err(has_other_transport(next.transport, endpoint.spec.transport))
+                }
+                Some(next) => Ok(&next.server),
+            };
+            match &next {
+                Ok(next) => shadow.add(live.len(), next.shadow(server)),
+                Err(why) => shadow.refuse_all(live, why),
+            }
+            if names.insert(&endpoint.spec.name) {
+                let recent = server.shadow_recent(next.as_ref().map_or(server, |next| next));
+                shadow.recent.extend(recent.into_iter().map(|(caller, rejection)| {
+                    (caller, next.as_ref().err().cloned().or(rejection.map(|why| why.explain())))
+                }));
             }
         }
+        let mut peer_names = BTreeSet::new();
         for (endpoint, next) in &self.peers {
             let spec = &endpoint.spec;
+            if peer_names.insert(&spec.name) {
+                let recent = endpoint.entries().recent(next.as_deref().unwrap_or(endpoint.entries()));
+                let gone = next.is_none().then(|| is_removed("peer", &spec.name));
+                let why = |rejection: Option<Rejection>| gone.clone().or(rejection.map(|why| why.explain()));
+                shadow.recent.extend(recent.into_iter().map(|(server, rejection)| (server, why(rejection))));
+            }
             let live = endpoint.entries().connections();
             match next {
                 None => shadow.refuse_all(live, &is_removed("peer", &spec.name)),
                 Some(next) => shadow.add(live.len(), endpoint.entries().rejected_by(next)),
             }
         }
+        names.extend(peer_names);
+        shadow.is_unused =
+            shadow.live == 0 && !names.is_empty() && !names.iter().any(|name| own.registry().was_used(name));
         shadow
     }
 }

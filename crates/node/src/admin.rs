@@ -13,7 +13,9 @@ mod acme;
 mod connections;
 mod drain;
 mod ports;
+mod reload;
 mod renew;
+mod scrape;
 mod shadow;
 
 use axum::Router;
@@ -38,8 +40,16 @@ pub(crate) use acme::acme;
 pub use connections::{Seen, seen};
 pub(crate) use drain::drain;
 pub use ports::AdminPorts;
+#[doc(hidden)]
+pub use ports::OpenPorts;
+pub(crate) use reload::reload;
+#[doc(hidden)]
+pub use reload::{ReloadRequests, ReloadResult};
 pub use renew::renewal_answer;
 pub(crate) use renew::{renew, request_renewal};
+#[doc(hidden)]
+pub use scrape::MetricsTls;
+pub(crate) use scrape::Scraper;
 pub(crate) use shadow::candidate;
 pub use shadow::candidate_of;
 
@@ -47,7 +57,7 @@ pub use shadow::candidate_of;
 #[derive(Clone)]
 pub struct Admin {
     /// The reasons why the process is not ready. Empty if it is. Diagnostics for a full disk, an unresolved
-    /// address, a port that cannot be opened, a revocation list, or a missing certificate of an ACME CA or
+    /// address, a port that cannot be opened, a refused reload, a revocation list, or a missing certificate of an ACME CA or
     /// Vault are warnings and do not affect readiness.
     pub reasons: Arc<dyn Fn() -> Vec<Diagnostic> + Send + Sync>,
     /// The metrics, including [`crate::Metrics`].
@@ -303,6 +313,7 @@ fn is_warning(reason: &Diagnostic) -> bool {
         error_code::VAULT,
         error_code::LISTEN,
         error_code::BAD_CRL,
+        error_code::RELOAD_REFUSED,
     ]
     .contains(&reason.code)
 }
@@ -324,6 +335,7 @@ fn metrics_text(admin: &Admin) -> Response {
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 const METRICS_ADDRESS: &str = "the address for metrics";
+const METRICS_TLS_ADDRESS: &str = "the address for metrics over mutual TLS";
 const HEALTH_ADDRESS: &str = "the address for health checks";
 
 /// The admin socket or the address of a port cannot be used.
@@ -357,9 +369,10 @@ impl Explain for AdminError {
         let hint = || listen_hint(&self.path.to_string_lossy(), &self.error);
         match self.what {
             METRICS_ADDRESS if self.error.kind() == io::ErrorKind::InvalidInput => diagnostic.hint(
-                "--metrics-listen 127.0.0.1:PORT; or add --metrics-open, if nobody else reads that network",
+                "--metrics-listen 127.0.0.1:PORT. For other machines, add --metrics-for WORKER; or --metrics-open, if nobody else reads that network",
             ),
             METRICS_ADDRESS => diagnostic.hint(format!("{}: --metrics-listen 127.0.0.1:PORT", hint())),
+            METRICS_TLS_ADDRESS => diagnostic.hint(format!("{}: --metrics-tls-listen IP:PORT", hint())),
             HEALTH_ADDRESS => diagnostic.hint(format!("{}: --health-listen IP:PORT", hint())),
             _ => diagnostic,
         }

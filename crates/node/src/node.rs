@@ -22,6 +22,7 @@ use certus_node_proxy::error::ProxyError;
 use certus_node_proxy::reload::Reloaded;
 use certus_node_proxy::running::Proxy;
 use certus_node_proxy::spec::{ListenerSpec, PeerSpec};
+use certus_pki::defaults::WORKER_METRICS_TLS_PORT;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{AgentId, SpiffeId, error_code};
 use certus_runtime::boxed;
@@ -37,7 +38,7 @@ use tokio::sync::{RwLock, broadcast, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::admin::{self, Admin, AdminPorts};
+use crate::admin::{self, Admin, AdminPorts, MetricsTls, ReloadRequests, Scraper};
 use crate::config_handle::{ConfigHandle, Parser};
 use crate::member::credential_task::State;
 use crate::member::dependents::{Dependents, Reporter};
@@ -73,6 +74,8 @@ pub struct Node {
     /// The sockets of the TCP ports for metrics and health.
     admin_sockets: Vec<Open>,
     workloads: crate::workloads::Workloads,
+    /// Why the last reload was refused, until a later one succeeds.
+    refused_reload: Arc<parking_lot::Mutex<Option<Diagnostic>>>,
 }
 
 /// The state that only a node of a cluster has.
@@ -86,6 +89,9 @@ struct Member {
     certificates: watch::Sender<Vec<ProgramSpec>>,
     /// True if the node reports its connections.
     is_reporting: watch::Sender<bool>,
+    scraper: Arc<Scraper>,
+    /// Set once the port for metrics over mutual TLS is bound.
+    metrics_port: Option<certus_wire::v1::MetricsPort>,
     // The credentials stay in force as long as the publisher lives.
     _publisher: Arc<Publisher>,
 }
@@ -218,11 +224,12 @@ impl Node {
         let credential_store = self.credential_store.clone();
         let issuing_store = self.credential_store.clone();
         let proxy = Arc::downgrade(&self.proxy);
+        let refused_reload = self.refused_reload.clone();
         Admin {
             reasons: Arc::new(move || {
                 let unsaved = state.as_ref().map(|state| state.borrow().clone()).unwrap_or_default();
                 let unsaved = unsaved.unsaved_certificate.into_iter().chain(unsaved.unsaved_trust);
-                let warnings = unsaved.chain(issuing_store.warnings());
+                let warnings = unsaved.chain(refused_reload.lock().clone()).chain(issuing_store.warnings());
                 // A reload holds the proxy only for a moment.
                 let offers = proxy.upgrade().and_then(|proxy| Some(proxy.try_read().ok()?.offers()));
                 let down = offers.into_iter().flatten();
@@ -257,6 +264,8 @@ struct Startup {
     parser: Option<Parser>,
     own: Option<Arc<OwnSources>>,
     admin_ports: AdminPorts,
+    metrics_tls: Option<MetricsTls>,
+    reloads: Option<ReloadRequests>,
     stop: CancellationToken,
     stale: StaleGate,
     held_until: Option<CancellationToken>,
@@ -292,6 +301,7 @@ impl Startup {
             dir.as_ref().map(|dir| KeyCache::new(dir.root(), handover.ownership.clone()));
         context.wallet = context.wallet.with_sources(self.own.clone()).with_issued(issued);
         report_cuts(self.credentials.registry(), &metrics);
+        self.credentials.registry().remember_callers();
         let failures = context.failures.clone();
         let credential_store = context.wallet.clone();
         let clear = context.clear.clone();
@@ -323,6 +333,7 @@ impl Startup {
             handover,
             admin_sockets: Vec::new(),
             workloads: crate::workloads::Workloads::default(),
+            refused_reload: Arc::default(),
         };
         if let Some(dir) = &node.dir {
             let root = dir.root().to_owned();
@@ -342,7 +353,16 @@ impl Startup {
         let seen = admin::Seen { credentials, failures, clear };
         let shown = node.admin();
         let ports_stop = node.stop.child_token();
-        let ports = self.admin_ports.open(&self.inherited).await.map_err(StartError::Admin)?;
+        let mut ports = self.admin_ports.open(&self.inherited).await.map_err(StartError::Admin)?;
+        if let (Some(member), Some(own)) = (&mut node.member, &node.identity) {
+            ports.add_scraper(&member.scraper);
+            if let Some(port) = &self.metrics_tls {
+                let default = (std::net::Ipv6Addr::UNSPECIFIED, WORKER_METRICS_TLS_PORT).into();
+                let added =
+                    ports.add_tls(port, default, (own, node.credentials.clone()), &self.inherited).await;
+                member.metrics_port = Some(added.map_err(StartError::Admin)?);
+            }
+        }
         node.admin_sockets = ports.sockets();
         let served = ports.serve(&shown, &ports_stop, &node.stop);
         node.tasks.spawn(async move { drop(served.await) });
@@ -354,6 +374,9 @@ impl Startup {
         router = router.merge(admin::acme(node.credential_store.clone()));
         if let Some(member) = &node.member {
             router = router.merge(admin::renew(member.events.clone(), node.credentials.clone()));
+        }
+        if let Some(requests) = self.reloads {
+            router = router.merge(admin::reload(requests));
         }
         if self.hands_over {
             let events = node.member.as_ref().map(|member| member.events.clone());

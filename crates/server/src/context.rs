@@ -115,6 +115,7 @@ pub(crate) struct ManagerContext {
     pub(crate) rejected_nodes: Arc<RejectedNodes>,
     pub(crate) webhook: Webhook,
     pub(crate) metrics: ManagerMetrics,
+    pub(crate) metrics_targets: crate::metrics_targets::MetricsTargets,
     /// The metrics that every node has.
     pub(crate) node_metrics: certus_runtime::metrics::Metrics,
 }

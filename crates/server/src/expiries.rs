@@ -92,9 +92,7 @@ fn expiry_of(
         Holder::Node(..) => None,
         Holder::Service(cert) if certus_ca::has_successor(view, cert)? => None,
         Holder::Service(cert) => Some(match cert.holder {
-            ServiceHolder::Manual { .. } => {
-                ("manual", cert.not_after, warning_by_hand_at(cert.issued_at, cert.not_after))
-            }
+            ServiceHolder::Manual { .. } => ("manual", cert.not_after, cert.warns_at()),
             ServiceHolder::Program { .. } | ServiceHolder::Workload { .. } => {
                 ("program", cert.not_after, cert.due_at())
             }

@@ -24,6 +24,7 @@ mod public_port;
 mod archive;
 pub mod backup;
 pub mod managers;
+mod metrics_targets;
 mod root;
 mod webhook;
 

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use certus_client::files::{IdentityDir, NodeDir};
-use certus_node::admin::{self, Admin, AdminPorts};
+use certus_node::admin::{self, Admin, AdminPorts, MetricsTls, OpenPorts};
 use certus_os::files::FileError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::key::Passphrase;
@@ -73,6 +73,8 @@ pub struct ManagerOptions {
     pub cadence: Cadence,
     /// The ports for metrics and health, besides its admin socket.
     pub admin_ports: AdminPorts,
+    /// The port for metrics over mutual TLS.
+    pub metrics_tls: Option<MetricsTls>,
     /// Unlocks the cluster key if it is locked; without it a locked manager waits for `certus node unlock`.
     pub passphrase: Option<Arc<Passphrase>>,
     /// Accepts the clock for this run, however far it is ahead of the cluster's last change.
@@ -97,6 +99,7 @@ impl ManagerOptions {
             clock: system_clock(),
             cadence: Cadence::default(),
             admin_ports: AdminPorts::default(),
+            metrics_tls: None,
             passphrase: None,
             accept_clock: false,
             audit_log: None,
@@ -183,7 +186,8 @@ impl Manager {
 
         let tasks = TaskTracker::new();
         let (leaving, left) = watch::channel(false);
-        if let Err(refused) = serve_admin(&node_dir, &context, &tasks, leaving, options.admin_ports).await {
+        let ports = (options.admin_ports, options.metrics_tls, listen.ip());
+        if let Err(refused) = serve_admin(&node_dir, &context, &tasks, leaving, ports).await {
             let _ = context.state.replica.shutdown().await;
             return Err(refused);
         }
@@ -374,7 +378,7 @@ async fn serve_admin(
     context: &Arc<ManagerContext>,
     tasks: &TaskTracker,
     leaving: watch::Sender<bool>,
-    ports: AdminPorts,
+    (ports, metrics_tls, listen_ip): (AdminPorts, Option<MetricsTls>, std::net::IpAddr),
 ) -> Result<(), StartError> {
     let mut registry = prometheus_client::registry::Registry::default();
     context.node_metrics.register(&mut registry);
@@ -389,6 +393,14 @@ async fn serve_admin(
         refresh: Arc::new(move || health::refresh_metrics(&refresh)),
     };
     let stop = context.stopping.clone();
+    if let Some(port) = metrics_tls {
+        let default = (listen_ip, certus_pki::defaults::MANAGER_METRICS_TLS_PORT).into();
+        let (mut open, own) = (OpenPorts::default(), (&context.identity, context.publisher.credentials()));
+        let added = open.add_tls(&port, default, own, &Default::default()).await;
+        context.metrics_targets.set_own(added.map_err(StartError::Admin)?);
+        let serving = open.serve(&admin, &stop, &stop);
+        tasks.spawn(async move { drop(serving.await) });
+    }
     let serving = admin::serve_ports(ports, admin.clone(), stop.clone()).await;
     let serving = serving.map_err(StartError::Admin)?;
     tasks.spawn(async move { drop(serving.await) });

@@ -252,6 +252,12 @@ impl Credentials {
         self.registry.shadow(self.scope, bundle, self.now())
     }
 
+    /// Lists the recent callers that have no live connection, each with the reason for which `bundle` would reject it.
+    #[doc(hidden)]
+    pub fn shadow_recent(&self, bundle: &Bundle) -> Vec<(ConnectionInfo, Option<Rejection>)> {
+        self.registry.shadow_recent(self.scope, [self.current().bundle(), bundle], self.now())
+    }
+
     /// Returns the clock that certificates are checked by.
     pub fn clock(&self) -> &Clock {
         &self.clock

@@ -134,6 +134,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Node/Watch",
     "/certus.v1.Node/Certify",
     "/certus.v1.Node/ReturnJournal",
+    "/certus.v1.Node/MetricsTargets",
     "/certus.v1.Cluster/Status",
     "/certus.v1.Cluster/Bundle",
     "/certus.v1.Cluster/CreateToken",

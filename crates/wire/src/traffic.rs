@@ -83,7 +83,8 @@ pub fn bound_gaps(gaps: &mut v1::Gaps) {
         [&mut kept.name, &mut kept.peer, &mut kept.setting].into_iter().for_each(bound_text);
         kept.cert.take_if(|cert| crate::cert_id(Some(cert)).is_err());
     }
-    gaps.unsaved_trust.iter_mut().chain(&mut gaps.unsaved_certificate).for_each(bound_explanation);
+    let faults = [&mut gaps.unsaved_trust, &mut gaps.unsaved_certificate, &mut gaps.refused_reload];
+    faults.into_iter().flatten().for_each(bound_explanation);
 }
 
 fn take(room: &mut usize, message: &impl Message) -> bool {

@@ -466,6 +466,34 @@ pub struct WatchReport {
     /// After the first report, and after each change.
     #[prost(message, optional, tag = "12")]
     pub services: ::core::option::Option<NodeServices>,
+    /// In the first report, if the node serves its metrics over mutual TLS.
+    #[prost(message, optional, tag = "13")]
+    pub metrics: ::core::option::Option<MetricsPort>,
+}
+/// A port at which a node serves its metrics over mutual TLS.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MetricsPort {
+    /// HOST:PORT. In a node's own report, the host may be an unspecified address.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// The ids of the workers that may read them.
+    #[prost(string, repeated, tag = "2")]
+    pub scrapers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MetricsTargetsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MetricsTargetList {
+    #[prost(message, repeated, tag = "1")]
+    pub targets: ::prost::alloc::vec::Vec<MetricsTarget>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MetricsTarget {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// HOST:PORT.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
 }
 /// Where a node's enforcement of its trust is incomplete.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -491,6 +519,9 @@ pub struct Gaps {
     /// certificate, so the manager adds those whose holder has lost its right to `kept`.
     #[prost(message, repeated, tag = "7")]
     pub expired: ::prost::alloc::vec::Vec<KeptConnections>,
+    /// Why the node has refused its last reload. It runs with the configuration from before.
+    #[prost(message, optional, tag = "8")]
+    pub refused_reload: ::core::option::Option<Explanation>,
 }
 /// The connections of one listener or peer entry with one revoked or distrusted peer.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1384,6 +1415,8 @@ pub struct Presence {
     /// The version of the node. Empty from a manager of 0.1.0.
     #[prost(string, tag = "13")]
     pub version: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "14")]
+    pub metrics: ::core::option::Option<MetricsPort>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OverdueNode {
@@ -1816,6 +1849,9 @@ pub struct ListCertsRequest {
     /// With `services`: only those that a `service`, a `worker` or a `person` renews.
     #[prost(string, tag = "15")]
     pub held_by: ::prost::alloc::string::String,
+    /// With `services` and `all`: omits revoked ones, which makes a search by `id_prefix` fast.
+    #[prost(bool, tag = "16")]
+    pub unrevoked: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CertList {
@@ -2735,6 +2771,8 @@ pub struct RollCallReply {
     /// True if its log is newer than the asking manager's, and does not permit the operator's call.
     #[prost(bool, tag = "9")]
     pub refuses_operator: bool,
+    #[prost(message, optional, tag = "10")]
+    pub metrics: ::core::option::Option<MetricsPort>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heard {
@@ -4376,6 +4414,13 @@ pub mod node_client {
         ) -> rpc::Reply<'_, super::ReturnJournalReply> {
             self.0.unary("/certus.v1.Node/ReturnJournal", request.into_request())
         }
+        /// Lists the nodes that let the calling worker read their metrics.
+        pub fn metrics_targets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MetricsTargetsRequest>,
+        ) -> rpc::Reply<'_, super::MetricsTargetList> {
+            self.0.unary("/certus.v1.Node/MetricsTargets", request.into_request())
+        }
     }
 }
 pub mod node_server {
@@ -4406,6 +4451,11 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::ReturnJournalRequest>,
         ) -> Result<tonic::Response<super::ReturnJournalReply>, tonic::Status>;
+        /// Lists the nodes that let the calling worker read their metrics.
+        async fn metrics_targets(
+            &self,
+            request: tonic::Request<super::MetricsTargetsRequest>,
+        ) -> Result<tonic::Response<super::MetricsTargetList>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct NodeServer {
@@ -4455,6 +4505,12 @@ pub mod node_server {
                     call.unary(
                         service,
                         |service, request| service.return_journal(request),
+                    )
+                }
+                "/certus.v1.Node/MetricsTargets" => {
+                    call.unary(
+                        service,
+                        |service, request| service.metrics_targets(request),
                     )
                 }
                 _ => call.unimplemented(),

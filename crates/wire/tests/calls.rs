@@ -23,6 +23,13 @@ impl Node for Echo {
         Ok(response)
     }
 
+    async fn metrics_targets(
+        &self,
+        _: Request<certus_wire::v1::MetricsTargetsRequest>,
+    ) -> Result<Response<certus_wire::v1::MetricsTargetList>, Status> {
+        Err(Status::unimplemented("no test calls it"))
+    }
+
     async fn certify(
         &self,
         _: Request<certus_wire::v1::CertifyRequest>,

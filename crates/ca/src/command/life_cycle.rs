@@ -327,6 +327,8 @@ pub enum LifeCycleCommand {
         /// The manager to which the worker has presented the certificate.
         by: SpiffeId,
     } = 120,
+    /// Records that the requester has deleted its copy of the key that decrypts the offline root's key. By a manager.
+    ConfirmKeyDeletion { root: Sha256, by: SpiffeId } = 124,
     /// Takes a step of the archive. By a manager.
     Archive { step: ArchiveStep, by: SpiffeId } = 123,
     /// Marks a task of the checklist as done. By an admin.

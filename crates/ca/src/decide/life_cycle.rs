@@ -40,6 +40,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
             return confirm_renewal(change_set, node, cert, by);
         }
         LifeCycleCommand::Archive { step, .. } => return archive::step(change_set, *step, by),
+        LifeCycleCommand::ConfirmKeyDeletion { root, .. } => roots::note_key_deletion(change_set, root, by)?,
         LifeCycleCommand::RetireIssuer { issuer, .. } => issuers::retire(change_set, issuer)?,
         LifeCycleCommand::DisownIssuer { issuer, .. } => issuers::disown(change_set, issuer, by)?,
         LifeCycleCommand::ReportCompromise { node, salt, cert, .. } => {
@@ -226,6 +227,7 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::Archive { .. } => {
             LifeCycleEvent::CallRefused { call: "Archive".to_owned(), why: String::new() }
         }
+        Command::ConfirmKeyDeletion { .. } => LifeCycleEvent::RootKeyDeleted,
         Command::Forget { node, .. } => LifeCycleEvent::Forgotten { node },
         Command::SetTerms { token, terms, names, .. } => LifeCycleEvent::TermsChanged { token, terms, names },
         Command::SetTermsAndRanges { token, terms, names, ranges, .. } => {

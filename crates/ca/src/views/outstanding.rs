@@ -90,6 +90,7 @@ impl Outstanding {
                 ServiceHolder::Account { account, .. } => {
                     cert.replaced_by.is_none() && permit(account)? != Permit::Ended
                 }
+                ServiceHolder::Manual { .. } if cert.is_temporary() && cert.not_after < now => false,
                 ServiceHolder::Manual { .. } => !apps::has_successor(view, cert)?,
                 // Workers and managers report their own failures, and most pods are gone.
                 _ => false,

@@ -7,6 +7,7 @@ pub(crate) mod drain;
 pub(crate) mod failures;
 pub(crate) mod info;
 pub(crate) mod list;
+pub(crate) mod reload;
 pub(crate) mod remove;
 pub(crate) mod service;
 pub(crate) mod start;

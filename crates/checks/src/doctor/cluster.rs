@@ -1,10 +1,10 @@
-//! Checks of the cluster, from the managers' replies: clocks, reachability, renewals, versions, quorum, root.
+//! Checks of the cluster, from the managers' replies: clocks, reachability, alarms, versions, quorum, root.
 
 use std::collections::BTreeMap;
 
 use certus_cli::output::terminal::count;
 use certus_client::skew::{clock_skew, is_harmful, span};
-use certus_client::view::alarms::{self, Alarm, Kind, Severity};
+use certus_client::view::alarms::{self, Alarm, Severity};
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_runtime::clock::system_clock;
 use certus_wire::status::explanation_from_wire;
@@ -12,39 +12,12 @@ use certus_wire::v1;
 
 use super::managers::{ManagerReplies, ManagerReply};
 use super::process::Process;
-use super::{Check, Finding, failure, warning};
+use super::{Check, Finding, State, failure, warning};
 
 /// The lag, in log entries, above which a manager is reported. A busy log grows by this much in a few seconds.
 const BEHIND_ENTRIES: u64 = 1_000;
 /// Findings of one kind that are shown.
 pub(super) const NAMED_MAX: usize = 20;
-/// The alarms of the check `renewals`. Without a webhook that works, nobody may learn of the others.
-const RENEWALS: [Kind; 24] = [
-    Kind::StepsLeft,
-    Kind::AdoptedListDue,
-    Kind::StolenRoot,
-    Kind::FormerRoot,
-    Kind::FormerManager,
-    Kind::RestoreWaits,
-    Kind::RevocationsLost,
-    Kind::NotListed,
-    Kind::Overdue,
-    Kind::Expired,
-    Kind::Refused,
-    Kind::ServiceExpired,
-    Kind::ServicesOverdue,
-    Kind::AccountsSuspended,
-    Kind::RotationWaits,
-    Kind::DueByHand,
-    Kind::ProgramFails,
-    Kind::OlderData,
-    Kind::IssuerExpires,
-    Kind::RootExpires,
-    Kind::SignatureNeeded,
-    Kind::TokenFails,
-    Kind::WebhookFails,
-    Kind::SubjectUnsafe,
-];
 
 pub(super) fn clock(replies: &ManagerReplies) -> Check {
     let known: Vec<(&str, i64)> =
@@ -63,12 +36,7 @@ pub(super) fn clock(replies: &ManagerReplies) -> Check {
         let diagnostic = clock_skew(now, *ahead, address)?;
         Some(if is_harmful(*ahead) { failure(diagnostic) } else { warning(diagnostic) })
     });
-    let status = replies.status.iter().flatten();
-    Check::of(
-        "clock",
-        seen,
-        status.flat_map(|status| findings(status, &[Kind::ClockWrong])).chain(skews).collect(),
-    )
+    Check::of("clock", seen, skews.collect())
 }
 
 pub(super) fn reachability(replies: &ManagerReplies) -> Check {
@@ -155,81 +123,27 @@ pub(super) fn status<'a>(
     }
 }
 
-/// Returns the cluster's alarms of these kinds.
-fn findings(status: &v1::ClusterStatus, kinds: &[Kind]) -> Vec<Finding> {
-    let all = alarms::of(status);
-    let of_kinds =
-        kinds.iter().flat_map(|kind| all.iter().filter(move |alarm| alarm.kind == *kind).take(NAMED_MAX));
-    let finding = |alarm: &Alarm| match alarm.severity {
-        Severity::Critical => failure(alarm.diagnostic.clone()),
-        Severity::Warning | Severity::Notice => warning(alarm.diagnostic.clone()),
-    };
-    of_kinds.map(finding).collect()
-}
-
-/// Each manager tries to issue a certificate, and verifies its revocation lists.
-pub(super) fn issuing(replies: &ManagerReplies) -> Check {
-    let status = match status("issuing", replies) {
-        Ok(status) => status,
+/// Lists the cluster's alarms, as the status does.
+pub(super) fn alarms(replies: &ManagerReplies) -> Check {
+    let all = match status("alarms", replies) {
+        Ok(status) => alarms::of(status),
         Err(check) => return check,
     };
-    let tried = Vec::from_iter(status.manager_states.iter().filter_map(|manager| manager.health.as_ref()));
-    let is_well = |health: &&&v1::Health| health.clock_fault.is_none() && health.issuing_fault.is_none();
-    let can_issue = if status.undecided.is_some() { 0 } else { tried.iter().filter(is_well).count() };
-    let found = findings(status, &[Kind::CannotIssue, Kind::ListInvalid, Kind::KeysDamaged]);
-    if can_issue == 0 && found.is_empty() {
-        return Check::skipped("issuing", "needs a quorum and the right time");
-    }
-    Check::of(
-        "issuing",
-        format!("{can_issue} of {} could issue now", count(tried.len() as u64, "manager")),
-        found,
-    )
-}
-
-pub(super) fn renewals(replies: &ManagerReplies) -> Check {
-    let status = match status("renewals", replies) {
-        Ok(status) => status,
-        Err(check) => return check,
+    let finding = |alarm: &Alarm| {
+        let state = match alarm.severity {
+            Severity::Critical => State::Failure,
+            Severity::Warning => State::Warning,
+            Severity::Notice => State::Notice,
+        };
+        Finding { state, diagnostic: alarm.diagnostic.clone() }
     };
-    let now = UnixTime::from_secs(status.now);
-    let away = alarms::missed_rotation(status).map(|_| Kind::Away);
-    let findings = findings(status, &[&RENEWALS[..], &Kind::GAPS, away.as_slice()].concat());
-    let last = |all: &[v1::Authority]| all.iter().map(|one| UnixTime::from_secs(one.not_after)).max();
-    let issuer = last(&status.issuers);
-    let root = last(&status.roots);
-    let end = |end: Option<UnixTime>| end.map_or_else(|| "never".to_owned(), |end| end.relative_to(now));
-    let seen = format!(
-        "{}, {} overdue; the newest intermediate CA expires {}, the root {}",
-        count(status.nodes, "node"),
-        status.overdue.len(),
-        end(issuer),
-        end(root)
-    );
-    Check::of("renewals", seen, findings)
-}
-
-pub(super) fn routes(replies: &ManagerReplies) -> Check {
-    let status = match status("routes", replies) {
-        Ok(status) => status,
-        Err(check) => return check,
-    };
-    let found = findings(status, &[Kind::REPLICAS, Kind::ROUTES].concat());
-    let seen =
-        if found.is_empty() { "no route has an alarm" } else { "nodes report failing calls or replicas" };
-    Check::of("routes", seen, found)
-}
-
-pub(super) fn copies(replies: &ManagerReplies) -> Check {
-    let status = match status("copies", replies) {
-        Ok(status) => status,
-        Err(check) => return check,
-    };
-    let seen = match status.copied.len() {
-        0 => "no identity is used by two machines".to_owned(),
-        found => format!("{found} used by two machines"),
-    };
-    Check::of("copies", seen, findings(status, &[Kind::Copied]))
+    let shown =
+        all.chunk_by(|one, other| one.kind == other.kind).flat_map(|of_kind| of_kind.iter().take(NAMED_MAX));
+    let findings = Vec::from_iter(shown.map(finding));
+    let more =
+        if findings.len() < all.len() { "; `certus cluster status --json` lists them all" } else { "" };
+    let seen = if all.is_empty() { "no alarm".to_owned() } else { count(all.len() as u64, "alarm") };
+    Check::of("alarms", format!("the cluster has {seen}{more}"), findings)
 }
 
 pub(super) fn versions(replies: &ManagerReplies) -> Check {
@@ -363,7 +277,6 @@ pub(super) fn root(replies: &ManagerReplies, processes: &[Process]) -> Check {
     };
     let now = UnixTime::from_secs(status.now);
     let until = UnixTime::from_secs(state.issuing_until);
-    findings.extend(self::findings(status, &[Kind::RootNeeded, Kind::RootUnusable]));
     let location = match state.offline {
         true => format!("offline; issuing ends {}", until.relative_to(now)),
         false if !state.key_uri.is_empty() => format!("in {}", state.key_uri),
@@ -386,5 +299,8 @@ pub(super) fn root(replies: &ManagerReplies, processes: &[Process]) -> Check {
     Check::of("root", format!("the root's key is {location}; autolock is {lock}"), findings)
 }
 
+#[cfg(test)]
+#[path = "../../../client/src/view/alarms/every_kind.rs"]
+mod every_kind;
 #[cfg(test)]
 mod tests;

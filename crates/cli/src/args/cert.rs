@@ -81,9 +81,12 @@ pub struct List {
     /// Only certificates with this role: manager, worker, client, or service (the same as --services)
     #[arg(long, value_name = "ROLE")]
     pub role: Option<Role>,
-    /// Only certificates of nodes whose id begins with this text
+    /// Only certificates with a node's id or a name that begins with this text; ignores case
     #[arg(long, value_name = "TEXT", conflicts_with = "node")]
     pub prefix: Option<String>,
+    /// Only certificates with this whole id or name; ignores case
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["node", "prefix", "unknown", "adopted", "archived"])]
+    pub name: Option<String>,
     /// Only certificates that expire within this time
     #[arg(long, alias = "within", value_name = "TIME")]
     pub expiring: Option<Lifetime>,

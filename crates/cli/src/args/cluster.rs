@@ -153,11 +153,11 @@ pub struct ClusterAudit {
     /// Show all entries
     #[arg(long, conflicts_with = "last")]
     pub all: bool,
-    /// Only entries by or about the node with this id
+    /// Only entries by or about this node, workload, or name of an application certificate; ignores case
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
-    /// Only this kind of entry, as `node_revoked`
-    #[arg(long, value_name = "EVENT")]
+    /// Only this kind of entry, as `node_revoked`; an unknown one lists all kinds
+    #[arg(long, value_name = "EVENT", value_parser = certus_client::view::audit::event_named)]
     pub event: Option<String>,
     /// Only refused attempts
     #[arg(long)]

@@ -82,10 +82,22 @@ Examples:
   certus node strict --data-dir w1"
     )]
     Strict(LocalNode),
-    /// Show which open connections other roots or another configuration would refuse; changes nothing
+    /// Make a worker or an agent on this machine read its configuration again, and wait for the result
+    #[command(
+        after_help = "The node applies the whole file, or nothing of it. If it refuses the file, the command fails with the
+reason, and a worker raises an alarm until a later reload succeeds. Exits with 3 if a changed setting needs a restart.
+
+Examples:
+  certus node reload --data-dir w1
+  systemctl reload certus-worker
+      runs this command"
+    )]
+    Reload(LocalNode),
+    /// Show which connections and recent callers other roots or another configuration would refuse; changes nothing
     #[command(
         after_help = "The running node reads the configuration as in a reload, with its own environment, and
-changes nothing. Exits with 3 if a peer would be refused.
+changes nothing. It judges the open connections, and the peers of the last 24 hours since its start.
+Exits with 3 if a peer would be refused, or if --config finds no connection to judge.
 
 Examples:
   certus node shadow --bundle new.pem --data-dir w1

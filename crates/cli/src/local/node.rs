@@ -78,8 +78,15 @@ async fn send_request(
             .explain()
             .hint("check that the node runs, that this command runs as its user, and that --data-dir is its directory")
     })?;
-    if (200..300).contains(&status.into()) {
-        return Ok((data_dir, answer));
+    match status.into() {
+        200..300 => return Ok((data_dir, answer)),
+        404 => {
+            let why = Diagnostic::new(error_code::BAD_MESSAGE, "the running node does not know this command");
+            return Err(why.fact("node", data_dir.display()).hint(
+                "give the directory of a worker or an agent. If it runs an older version than this command, restart it",
+            ));
+        }
+        _ => {}
     }
     #[derive(Deserialize)]
     struct Refusal {

@@ -59,6 +59,10 @@ impl ManagerClient {
             Some(service) => self.service(service).await?,
             None => match self.known(name).await {
                 Err(why) if why.code == error_code::UNKNOWN_NODE => {
+                    // Of several nodes with this id, only the worker has routes.
+                    if let Ok(worker) = self.known(&format!("worker/{name}")).await {
+                        return Ok(vec![(worker, None)]);
+                    }
                     self.service(name).await.map_err(|_| why)?
                 }
                 known => return Ok(vec![(known?, None)]),

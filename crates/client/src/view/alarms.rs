@@ -1,8 +1,11 @@
 //! The alarms in a cluster's status: what needs an operator, worst first.
 //!
-//! The dashboard's first page, the webhook, the metrics and `certus doctor` all read them here.
+//! The status, `certus doctor`, the dashboard, the metrics and the webhook all show this list. None of them chooses
+//! among the alarms, or words them again.
 
 mod ending;
+#[cfg(test)]
+mod every_kind;
 mod health;
 mod kind;
 mod nodes;
@@ -23,7 +26,6 @@ use super::format::{self, at, count, short_node};
 use super::restore;
 pub use ending::Ending;
 pub use kind::{About, Kind, Severity};
-pub use nodes::missed_rotation;
 pub use routes::{route_name, route_parties};
 
 /// The age at which a backup is too old. A daily one may fail once.
@@ -42,6 +44,8 @@ pub struct Alarm {
     pub is_complete: bool,
     /// The message, the facts and the next step.
     pub diagnostic: Diagnostic,
+    /// For failing calls: a caller and a server that `certus explain` can tell more about.
+    pub to_explain: Option<[String; 2]>,
 }
 
 /// Returns the alarms of a cluster, worst first.
@@ -134,7 +138,14 @@ impl Found<'_> {
     /// Adds an alarm, unless it has no subject.
     fn add(&mut self, kind: Kind, subjects: Vec<String>, is_complete: bool, diagnostic: Diagnostic) {
         if !subjects.is_empty() {
-            self.alarms.push(Alarm { kind, severity: kind.severity(), subjects, is_complete, diagnostic });
+            self.alarms.push(Alarm {
+                kind,
+                severity: kind.severity(),
+                subjects,
+                is_complete,
+                diagnostic,
+                to_explain: None,
+            });
         }
     }
 
@@ -149,6 +160,7 @@ impl Found<'_> {
             subjects: vec![String::new()],
             is_complete: true,
             diagnostic,
+            to_explain: None,
         });
     }
 
@@ -195,7 +207,7 @@ impl Found<'_> {
         let status = self.status;
         let issuer = last_end(&status.issuers);
         let room = Lifetime::from_secs(status.leaf_lifetime_secs.saturating_mul(2));
-        let hint = "run `certus cluster status`. Managers renew intermediate CAs by themselves while the root's key is online";
+        let hint = "managers renew intermediate CAs by themselves while the root's key is online. If it is offline: `certus cluster root bring-online FILE`";
         let why = issuer
             .and_then(|end| expiring(Kind::IssuerExpires, "the newest intermediate CA", end, room, self.now));
         self.of_cluster(Kind::IssuerExpires, why.map(|why| why.hint(hint)), issuer);
@@ -229,7 +241,7 @@ impl Found<'_> {
                 _ => outstanding.approvals.as_ref(),
             };
             let Some(v1::Names { count: number, names }) = names else { continue };
-            let why = own(kind, sentence(sentences, names, *number, false)).fact("names", names.join(", "));
+            let why = with_names(own(kind, sentence(sentences, names, *number, false)), names, *number);
             self.add(kind, names.clone(), *number <= names.len() as u64, why.hint(hint));
         }
     }
@@ -242,7 +254,7 @@ impl Found<'_> {
             "since a restore, nodes use {} that the managers' database lacks",
             count(status.unrecorded.len() as u64, "certificate")
         );
-        let hint = "check them, then run `certus approve --restored`";
+        let hint = "check them with `certus cert list --unknown`, then run `certus approve --restored`";
         self.add(Kind::Unrecorded, unrecorded, true, own(Kind::Unrecorded, message).hint(hint));
         let lost = (status.kept > 0).then(|| {
             let message = format!(
@@ -250,15 +262,17 @@ impl Found<'_> {
                 if status.kept as usize >= certus_wire::KEPT_AT_ONCE { "at least " } else { "" },
                 count(status.kept.into(), "revocation")
             );
-            own(Kind::RevocationsLost, message).hint(hint)
+            own(Kind::RevocationsLost, message).hint("check and record them: `certus approve --restored`")
         });
         self.of_cluster(Kind::RevocationsLost, lost, None);
         for one in &status.unlisted {
             self.add(Kind::NotListed, vec![short_node(&one.manager)], true, restore::unlisted(one));
         }
         if let Some(state) = &status.restore {
-            let suspect = state.suspect_managers.first().map(|node| restore::suspect_manager(node));
-            self.of_cluster(Kind::RestoreWaits, suspect.or_else(|| restore::waits(state)), None);
+            for node in &state.suspect_managers {
+                self.add(Kind::RestoreWaits, vec![short_node(node)], true, restore::suspect_manager(node));
+            }
+            self.of_cluster(Kind::RestoreWaits, restore::waits(state), None);
             for one in &state.roots {
                 let kind = if one.is_stolen { Kind::StolenRoot } else { Kind::FormerRoot };
                 self.add(kind, vec![format::short_hash(&one.key_hash)], true, restore::returned_root(one));
@@ -301,6 +315,12 @@ fn sentence([one, several]: [&str; 2], names: &[String], number: u64, is_cut: bo
             &format!("{}{}", if is_cut { "at least " } else { "" }, format::thousands(number)),
         ),
     }
+}
+
+/// Adds the names of `number` subjects as a fact, unless the message has the only one.
+fn with_names(why: Diagnostic, names: &[String], number: u64) -> Diagnostic {
+    let more = if number > names.len() as u64 { ", …" } else { "" };
+    if number > 1 { why.fact("names", names.join(", ") + more) } else { why }
 }
 
 /// The kinds of outstanding work: the sentences for one and for several subjects, and the hint.
@@ -351,7 +371,7 @@ const WORK: [(Kind, [&str; 2], &str); 7] = [
             "the applications of {} have not loaded the CRL of a new intermediate CA or root",
             "the applications of {} workers have not loaded the CRL of a new intermediate CA or root",
         ],
-        "if that persists, fix the applications that `certus cluster status` names",
+        "if that persists, fix the `certificates` entries that fail there: `certus explain ID`",
     ),
     (
         Kind::Approvals,

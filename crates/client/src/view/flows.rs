@@ -57,14 +57,16 @@ pub fn is_stranger(name: &str) -> bool {
     name == STRANGERS || name.split_once('/').is_some_and(|(ip, _)| ip.parse::<std::net::IpAddr>().is_ok())
 }
 
-/// Returns true if `name` is `wanted`, or an identity or a service that ends in it.
+/// Returns true if `name` is `wanted`, or an identity or a service that ends in it. Ignores case.
 pub fn is_called(name: &str, wanted: &str) -> bool {
-    let start = name.strip_suffix(wanted).filter(|_| !wanted.is_empty());
-    start.is_some_and(|start| {
-        start.is_empty()
-            || start == ServiceName::PREFIX
-            || (start.ends_with('/') && name.starts_with("spiffe://"))
-    })
+    let parts = name.len().checked_sub(wanted.len()).and_then(|at| name.split_at_checked(at));
+    parts.filter(|(_, end)| !wanted.is_empty() && end.eq_ignore_ascii_case(wanted)).is_some_and(
+        |(start, _)| {
+            start.is_empty()
+                || start == ServiceName::PREFIX
+                || (start.ends_with('/') && name.starts_with("spiffe://"))
+        },
+    )
 }
 
 /// Shortens the names of a cluster: `web-1` for a worker, `workload/shop` for others. A name from elsewhere that could

@@ -159,13 +159,16 @@ impl State {
     pub fn text(self, cert: &v1::Cert, now: UnixTime) -> String {
         match self {
             State::Ok => "ok".to_owned(),
+            State::Overdue if cert.how == MANUAL => "expires soon: issue it again".to_owned(),
             State::Overdue => "not renewed in time: check the node's log".to_owned(),
             State::Replaced => "replaced".to_owned(),
             State::Failing => format!("failing: {}", cert.fault.as_ref().map_or("", |why| &why.message)),
             State::Untrusted => {
                 "must be renewed: the intermediate CA or root in its chain is no longer trusted".to_owned()
             }
-            State::Expired if cert.newest => "expired without a renewal: check the node's log".to_owned(),
+            State::Expired if cert.newest && cert.how != MANUAL => {
+                "expired without a renewal: check the node's log".to_owned()
+            }
             State::Expired => "expired".to_owned(),
             State::Revoked => {
                 let since = at(cert.revoked_at.unwrap_or_default()).relative_to(now);

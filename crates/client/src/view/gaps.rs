@@ -134,6 +134,11 @@ pub fn unsaved_certificate(gaps: &v1::Gaps) -> Option<Diagnostic> {
     of_node(gaps, gaps.unsaved_certificate.as_ref()?)
 }
 
+/// Explains why a node has refused its last reload.
+pub fn refused_reload(gaps: &v1::Gaps) -> Option<Diagnostic> {
+    of_node(gaps, gaps.refused_reload.as_ref()?)
+}
+
 fn of_node(gaps: &v1::Gaps, why: &v1::Explanation) -> Option<Diagnostic> {
     let why = explanation_from_wire(why.clone())?;
     Some(Diagnostic { message: format!("{}: {}", short_node(&gaps.node), why.message), ..why })

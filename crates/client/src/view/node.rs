@@ -52,6 +52,9 @@ fn recorded_text(detail: &v1::NodeDetail, now: UnixTime) -> String {
         }
         NodeState::ConnectionKept => "it keeps a connection with a revoked peer open".to_owned(),
         NodeState::CannotStore => "it cannot store a change, and would forget it at a restart".to_owned(),
+        NodeState::ReloadRefused => {
+            "it has refused its last reload, so its file differs from the configuration in force".to_owned()
+        }
         NodeState::ProgramFails => {
             let names = Vec::from_iter(node.program_failures.iter().map(|failure| failure.name.clone()));
             format!("its own certificate is valid, but an application fails: {}", format::named(&names))
@@ -150,7 +153,7 @@ pub fn next_step(detail: &v1::NodeDetail, now: UnixTime) -> Option<String> {
         NodeState::Revoked => {
             Some(format!("to enrol it again: {}", NodeState::Refused.advice(&node.identity)?))
         }
-        NodeState::ConnectionKept | NodeState::CannotStore | NodeState::ProgramFails => {
+        NodeState::ConnectionKept | NodeState::CannotStore | NodeState::ReloadRefused | NodeState::ProgramFails => {
             Some(faults(node).into_iter().find_map(|why| why.hint).unwrap_or_else(|| "check its log".to_owned()))
         }
         state => state.advice(&node.identity),
@@ -159,10 +162,9 @@ pub fn next_step(detail: &v1::NodeDetail, now: UnixTime) -> Option<String> {
 
 /// Returns the faults that a node reports of itself and of its programs.
 pub fn faults(node: &v1::NodeRecord) -> Vec<Diagnostic> {
-    let of_gaps = node
-        .gaps
-        .iter()
-        .flat_map(|one| [gaps::kept(one), gaps::unsaved_trust(one), gaps::unsaved_certificate(one)]);
+    let of_gaps = node.gaps.iter().flat_map(|one| {
+        [gaps::kept(one), gaps::unsaved_trust(one), gaps::unsaved_certificate(one), gaps::refused_reload(one)]
+    });
     of_gaps.flatten().chain(node.program_failures.iter().filter_map(program_fault)).collect()
 }
 

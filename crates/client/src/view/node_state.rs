@@ -31,7 +31,12 @@ pub fn facts_of(node: &v1::NodeRecord) -> Node {
 /// Adds a node's report of its gaps to the facts about it.
 pub(super) fn with_gaps(node: Node, gaps: &v1::Gaps) -> Node {
     let cannot_store = gaps.unsaved_trust.is_some() || gaps.unsaved_certificate.is_some();
-    Node { keeps_revoked_peer: gaps.kept > 0, cannot_store, ..node }
+    Node {
+        keeps_revoked_peer: gaps.kept > 0,
+        cannot_store,
+        has_refused_reload: gaps.refused_reload.is_some(),
+        ..node
+    }
 }
 
 impl NodeState {
@@ -59,6 +64,7 @@ impl NodeState {
             NodeState::LaterGeneration => "later generation",
             NodeState::ConnectionKept => "connection kept",
             NodeState::CannotStore => "cannot store",
+            NodeState::ReloadRefused => "reload refused",
             NodeState::ProgramFails => "program fails",
             NodeState::Revoked => "revoked",
         }
@@ -69,7 +75,7 @@ impl NodeState {
         let back = || node.parse::<SpiffeId>().ok().map(|node| crate::readmission::readmission_hint(&node));
         match self {
             NodeState::Ok | NodeState::Revoked => None,
-            NodeState::ConnectionKept | NodeState::CannotStore | NodeState::ProgramFails => Some(format!(
+            NodeState::ConnectionKept | NodeState::CannotStore | NodeState::ReloadRefused | NodeState::ProgramFails => Some(format!(
                 "`certus explain {}/{}` has the reason",
                 format::role(node),
                 format::short_node(node)

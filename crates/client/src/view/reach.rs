@@ -46,6 +46,10 @@ pub fn explain(caller: &Known, server: &Known, now: UnixTime) -> Reach {
     let (by_route, is_untested) = best.unwrap_or((Verdict::Unknown, false));
     let is_partly = routes.iter().any(|route| route.verdict == Verdict::No);
     let verdict = verdict::worst(&steps).max(by_route);
+    let allowing = Vec::from_iter(routes.iter().filter_map(|route| route.allowed_by.clone()));
+    // Whoever controls the caller can add an entry, so an auditor must not read "cannot" here.
+    let lacks_only_entry =
+        verdict::worst(&steps) != Verdict::No && pair.entries_for_server().is_empty() && !allowing.is_empty();
     steps.extend(routes.into_iter().flat_map(|Route { steps, .. }| steps));
     let (from, to) = (&pair.caller.id, &pair.server.id);
     let partly = if is_partly { ", but not by every route" } else { "" };
@@ -55,6 +59,10 @@ pub fn explain(caller: &Known, server: &Known, now: UnixTime) -> Reach {
         }
         Verdict::Yes => format!("{from} can reach {to}{partly}"),
         Verdict::Unknown => format!("it is not known whether {from} can reach {to}"),
+        Verdict::No if lacks_only_entry => format!(
+            "{to} allows {from} at `{}`, but {from} has no peer entry for it; that needs no change at {to}",
+            allowing.join("`, `")
+        ),
         Verdict::No => format!("{from} cannot reach {to}"),
     };
     Reach {

@@ -1,14 +1,12 @@
-//! Tokens, requests for approval and audit entries as text.
+//! Tokens and requests for approval as text.
 
-use certus_pki::{Diagnostic, ErrorCode, Lifetime, TokenId, UnixTime, error_code};
+use certus_pki::{Diagnostic, Lifetime, TokenId, UnixTime, error_code};
 use certus_wire::v1;
 
 use super::format;
 
 /// The minimum number of digits of the key hash that the operator compares.
 const KEY_DIGITS_MIN: usize = 4;
-/// Enough digits to distinguish roots and issuers.
-const HASH_DIGITS: usize = 12;
 
 /// Returns the public id of a token.
 pub fn token_id(token: &v1::Token) -> String {
@@ -86,32 +84,6 @@ pub fn request_proof(waiting: &v1::Waiting) -> &'static str {
         (false, true) => "an older key",
         (false, false) => "new",
     }
-}
-
-/// Returns true if an audit entry is by or about the node with this id or full name.
-pub fn concerns(entry: &v1::AuditEntry, name: &str) -> bool {
-    let is_node = |text: &str| text == name || text.ends_with(&format!("/{name}"));
-    is_node(&entry.by) || entry.facts.iter().any(|fact| is_node(&fact.value))
-}
-
-/// Returns the code with which the request of an audit entry was refused.
-pub fn refusal_code(entry: &v1::AuditEntry) -> Option<ErrorCode> {
-    entry.refused.map(|code| ErrorCode::from_number(u16::try_from(code).unwrap_or_default()))
-}
-
-/// Formats the facts of an audit entry on one line.
-pub fn about(entry: &v1::AuditEntry) -> String {
-    let short = |fact: &v1::Fact| match fact.label.as_str() {
-        "node" | "id" => format::short_node(&fact.value),
-        // The JSON output has the whole hash.
-        "root" | "fingerprint" => {
-            format!("{} {}…", fact.label, fact.value.chars().take(HASH_DIGITS).collect::<String>())
-        }
-        label => format!("{label} {}", fact.value),
-    };
-    let mut about: Vec<String> = entry.facts.iter().map(short).collect();
-    about.extend(refusal_code(entry).map(|code| format!("refused, {code}")));
-    about.join(", ")
 }
 
 /// Says whose requests `list` lacks, if any.

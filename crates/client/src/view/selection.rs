@@ -26,6 +26,8 @@ pub struct Certs {
     pub issuer: Option<String>,
     /// The beginning of a node's id, or of a service's name.
     pub prefix: Option<String>,
+    /// The whole id or name, instead of `prefix`.
+    pub name: Option<String>,
     /// Only those that expire within this time.
     pub expiring: Option<Lifetime>,
     /// Only those that do not expire within this time.
@@ -53,7 +55,8 @@ impl Certs {
 
     /// Returns true if the index of nodes finds them faster than that of expiries.
     pub const fn is_by_node(&self) -> bool {
-        let is_named = self.node.is_some() || self.role.is_some() || self.prefix.is_some();
+        let is_named =
+            self.node.is_some() || self.role.is_some() || self.prefix.is_some() || self.name.is_some();
         is_named && self.expiring.is_none() && self.expiring_after.is_none()
     }
 
@@ -63,7 +66,7 @@ impl Certs {
             node: self.node.clone(),
             role: self.role.clone(),
             issuer: self.issuer.clone(),
-            id_prefix: self.prefix.clone().unwrap_or_default(),
+            id_prefix: self.name.clone().or_else(|| self.prefix.clone()).unwrap_or_default(),
             expiring_before: self.expiring.map(|within| now.plus(within).secs()),
             expiring_after: self.expiring_after.map(|within| now.plus(within).secs()),
             held_by: self.held_by.clone().unwrap_or_default(),
@@ -75,9 +78,14 @@ impl Certs {
         }
     }
 
-    /// Removes from a reply what managers of 0.1.0 do not filter.
+    /// Removes from a reply the longer names, and what managers of 0.1.0 do not filter.
     pub fn retain(&self, page: &mut v1::CertList, now: UnixTime) {
         let from = self.expiring_after.map_or(i64::MIN, |within| now.plus(within).secs());
+        if let Some(wanted) = self.name.as_ref().map(|name| name.to_lowercase()) {
+            let is_wanted = |name: &String| name.to_lowercase() == wanted;
+            page.certs.retain(|cert| is_wanted(&super::format::short_node(&cert.node)));
+            page.services.retain(|cert| cert.names.iter().chain([&cert.own_name]).any(is_wanted));
+        }
         page.certs.retain(|cert| cert.not_after >= from);
         page.services.retain(|cert| cert.not_after >= from && is_any_or(&self.held_by, held_by(cert)));
     }
@@ -144,7 +152,7 @@ impl Tokens {
     pub fn has(&self, token: &v1::Token, now: UnixTime) -> bool {
         is_any_or(&self.state, token_state(token, now))
             && is_any_or(&self.role, &token.role)
-            && token_id(token).starts_with(self.prefix.as_deref().unwrap_or_default())
+            && token_id(token).starts_with(&self.prefix.as_deref().unwrap_or_default().to_lowercase())
     }
 }
 
@@ -161,7 +169,9 @@ impl Accounts {
     /// Returns true if it has `account`.
     pub fn has(&self, account: &v1::Account) -> bool {
         is_any_or(&self.state, account_state(account))
-            && self.name.as_ref().is_none_or(|part| account.names.iter().any(|name| name.contains(part)))
+            && self.name.as_ref().is_none_or(|part| {
+                account.names.iter().any(|name| name.to_lowercase().contains(&part.to_lowercase()))
+            })
     }
 }
 

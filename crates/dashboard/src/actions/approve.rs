@@ -9,7 +9,7 @@ use certus_wire::v1;
 
 use super::{confirmation, done, dry_run, is_confirmed};
 use crate::page::{Block, Field, Message, Page, Tone};
-use crate::visit::Visit;
+use crate::visit::{FIELD, Visit};
 
 const LIST: (&str, &str) = ("Waiting", "/waiting");
 
@@ -73,7 +73,7 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
         return Err(why.hint("start again from the list"));
     }
     if has_grant {
-        compare_key(visit.get("digits"), &key)?;
+        compare_key(visit.get("digits"), &key).map_err(|why| why.fact(FIELD, "digits"))?;
     }
     let request = v1::ApproveRequest {
         name: found.code.clone(),

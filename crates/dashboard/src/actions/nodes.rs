@@ -15,20 +15,33 @@ use certus_wire::v1::preview_request::Kind;
 use super::{confirmation, done, dry_run, is_confirmed};
 use crate::page::{Block, Field, Form, Message, Page, Table, Tone};
 use crate::pages::connections;
-use crate::visit::Visit;
+use crate::visit::{FIELD, Visit};
 
 /// How long the page after a revocation waits for the nodes.
 const ENFORCED_WITHIN: Duration = Duration::from_secs(3);
 /// The most pairs of parties in a dry run.
 const CUTS_MAX: usize = 100;
+/// The field with the reason for which the dry run was made.
+const PREVIEWED: &str = "previewed";
 /// Above this number of holders, the operator types the name.
 const UNTYPED_MAX: u64 = 10;
 
 pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
     let name = visit.get("name");
     let reason = visit.parsed("reason")?.unwrap_or(Reason::Unspecified);
-    let request = v1::RevokeRequest { name: name.to_owned(), reason: reason.number().into() };
-    let preview = visit.managers.preview_with_connections(Kind::Revoke(request)).await?;
+    let preview_of = async |reason: Reason| {
+        let request = v1::RevokeRequest { name: name.to_owned(), reason: reason.number().into() };
+        visit.managers.preview_with_connections(Kind::Revoke(request)).await
+    };
+    let preview = preview_of(reason).await?;
+    // The reason is chosen below the dry run, and `key-compromise` can revoke more than that has shown.
+    let outcomes = |effects: &[v1::Effect]| {
+        Vec::from_iter(effects.iter().map(|one| (one.subject.clone(), one.outcome.clone(), one.count)))
+    };
+    let has_changed = match visit.parsed(PREVIEWED)?.filter(|previewed| *previewed != reason) {
+        Some(previewed) => outcomes(&preview_of(previewed).await?.effects) != outcomes(&preview.effects),
+        None => false,
+    };
     let certs = visit.managers.cert(name).await.unwrap_or_default();
     let holder = certs.first().map(|cert| cert.node.as_str()).unwrap_or_default();
     let id = if holder.is_empty() { name.to_owned() } else { short_node(holder) };
@@ -39,7 +52,7 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
         || preview.effects.iter().any(|effect| {
             effect.outcome == "revoked" && effect.subject != "certificate" && effect.count > UNTYPED_MAX
         });
-    if !is_confirmed(visit) {
+    if !is_confirmed(visit) || has_changed {
         let reasons = Reason::ALL.map(Reason::as_str);
         let mut fields = vec![Field {
             choices: reasons.map(|one| (one, one)).to_vec(),
@@ -50,7 +63,12 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
             is_grave
                 .then(|| Field { is_required: true, ..Field::text("typed", "Type its id to confirm", "") }),
         );
-        let mut messages = effects(&preview.effects, false);
+        let changed = format!(
+            "With the reason `{reason}`, the effects differ from those that you saw. Check them again."
+        );
+        let mut messages =
+            Vec::from_iter(has_changed.then(|| Message::new("changed", Tone::Warning, &changed)));
+        messages.extend(effects(&preview.effects, false));
         messages.extend(is_own.then(|| {
             Message::new("you", Tone::Bad, "This is your own identity. Revoking it stops the dashboard.")
         }));
@@ -77,21 +95,19 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
             })
         }));
         let title = "A revocation cannot be undone";
-        blocks.push(Block::Form(Form {
-            title,
-            fields,
-            tone: Tone::Bad,
-            ..confirmation(visit, "Revoke now", &["name"], "/nodes")
-        }));
+        let mut form =
+            Form { title, fields, tone: Tone::Bad, ..confirmation(visit, "Revoke now", &["name"], "/nodes") };
+        form.hidden.push((PREVIEWED, reason.to_string()));
+        blocks.push(Block::Form(form));
         return Ok(Page {
             title: format!("Revoke {what}?"),
-            command: visit.command("cert revoke --dry-run", &[("", name)]),
+            command: visit.command("cert revoke --dry-run", &[("", name), ("--reason", visit.get("reason"))]),
             blocks,
         });
     }
     if is_grave && visit.get("typed") != id {
         let why = Diagnostic::new(error_code::USAGE, "nothing was revoked: the typed id does not match");
-        return Err(why.compared(id, visit.get("typed")));
+        return Err(why.compared(id, visit.get("typed")).fact(FIELD, "typed"));
     }
     let reply = visit.managers.revoke(name, reason).await?;
     let epoch = reply.epoch.unwrap_or_default();

@@ -1,8 +1,11 @@
 //! Creates and revokes join tokens.
 
+use certus_client::view::blocks::target_text;
 use certus_client::view::format::{at, count};
 use certus_client::view::records::token_id;
-use certus_pki::{Diagnostic, Grant, Lifetime, NodeId, Role, San, TokenId, defaults, error_code};
+use certus_pki::{
+    Diagnostic, Grant, Lifetime, NodeId, Role, San, ServiceName, TokenId, defaults, error_code,
+};
 use certus_wire::v1;
 
 use super::{confirmation, done, dry_run, is_confirmed, require};
@@ -16,7 +19,10 @@ pub(super) async fn create(visit: &Visit) -> Result<Page, Diagnostic> {
     let role = visit.parsed("role")?.unwrap_or(Role::Worker);
     let id = visit.parsed::<NodeId>("node")?.map(|id| id.to_string());
     let lifetime = visit.parsed::<Lifetime>("lifetime")?.unwrap_or(defaults::TOKEN_TTL);
-    let uses = visit.parsed("uses")?.unwrap_or(defaults::TOKEN_USES);
+    let uses = visit
+        .parsed("uses")
+        .map_err(|_| invalid("uses", &"expected a number"))?
+        .unwrap_or(defaults::TOKEN_USES);
     match (uses, &id) {
         (1, _) | (2..=defaults::TOKEN_USES_MAX, None) => {}
         (_, Some(_)) => return Err(invalid("uses", &"a token for one id has one use")),
@@ -31,14 +37,20 @@ pub(super) async fn create(visit: &Visit) -> Result<Page, Diagnostic> {
         name.parse::<San>().map(|name| name.to_string()).map_err(|error| invalid("names", &error))
     });
     let sans: Vec<String> = names.collect::<Result<_, _>>()?;
-    if role == Role::Manager && id.is_none() {
-        return Err(Diagnostic::new(error_code::USAGE, "a token for a manager needs the manager's id"));
+    let services = visit.get("services").split([',', ' ']).filter(|name| !name.is_empty());
+    let services =
+        services.map(|name| name.parse::<ServiceName>().map_err(|error| invalid("services", &error)));
+    let services: Vec<ServiceName> = services.collect::<Result<_, _>>()?;
+    if role != Role::Worker && !services.is_empty() {
+        return Err(invalid("services", &"only a worker can be a member"));
+    }
+    let members = Vec::from_iter(services.iter().map(ToString::to_string));
+    let replace = !visit.choice("replace", &["yes"])?.is_empty();
+    if id.is_none() && (role == Role::Manager || replace) {
+        return Err(invalid("node", &"a token for a manager, or one that replaces a node, needs an id"));
     }
     if role != Role::Client && grant != Grant::Read {
-        return Err(Diagnostic::new(
-            error_code::USAGE,
-            format!("a permission level is for clients, and this token is for a {role}"),
-        ));
+        return Err(invalid("grant", &format_args!("it is for clients, and this token is for a {role}")));
     }
     if lifetime > defaults::TOKEN_TTL_MAX {
         return Err(invalid("lifetime", &format_args!("a token lives {} at most", defaults::TOKEN_TTL_MAX)));
@@ -50,36 +62,47 @@ pub(super) async fn create(visit: &Visit) -> Result<Page, Diagnostic> {
     let mut options = vec![("--role", role.as_str()), ("--id", visit.get("node")), ("--grant", &grant)];
     options.extend([("--lifetime", visit.get("lifetime")), ("--uses", visit.get("uses"))]);
     options.extend(sans.iter().map(|name| ("--san", name.as_str())));
-    let command = visit.command("token create", &options);
+    options.extend(members.iter().map(|name| ("--member-of", name.as_str())));
+    let command = visit.command(if replace { "token create --replace" } else { "token create" }, &options);
+    let obstacle = match &id {
+        Some(id) => obstacle(visit, &format!("{role}/{id}")).await?,
+        None => None,
+    };
+    if let Some(obstacle) = obstacle.as_ref().filter(|_| !replace) {
+        return Err(invalid(
+            "replace",
+            &format_args!("{obstacle}, so no new key could join with this token unless you choose yes"),
+        ));
+    }
     if !is_confirmed(visit) {
-        let holder = match &id {
-            Some(id) => visit.managers.node(&format!("{role}/{id}")).await.ok(),
-            None => None,
-        };
         let message = Message::new(
             "new token",
             Tone::Quiet,
             &format!("The token would enrol {whom}, and expire after {lifetime}."),
         )
         .detail((!sans.is_empty()).then(|| format!("Certificates get the SANs {}.", sans.join(", "))))
+        .detail((!members.is_empty()).then(|| format!("It becomes a member of {}.", members.join(", "))))
         .detail((!grant.is_empty()).then(|| format!("The client gets the permission level `{grant}`.")))
-        .detail(
-            holder.map(
-                |_| "This id already exists, so this token cannot enrol a new key. To allow that, run the command above with `--replace`.",
-            ),
-        );
-        let kept = ["role", "node", "names", "lifetime", "uses", "grant"];
+        .detail(obstacle.map(|obstacle| {
+            format!("Now {obstacle}. The join revokes its certificates, and removes any block.")
+        }));
+        let kept = ["role", "node", "replace", "names", "services", "lifetime", "uses", "grant"];
         let blocks =
             vec![dry_run(vec![message]), Block::Form(confirmation(visit, "Create now", &kept, LIST.1))];
         return Ok(Page { title: "Create a token?".to_owned(), command, blocks });
     }
+    let join = join_command(
+        &role,
+        id.as_deref(),
+        visit.managers.address_for_others().await.as_deref().unwrap_or("HOST:PORT"),
+    );
     let request = v1::CreateTokenRequest {
         role,
         id,
-        sans,
+        sans: sans.into_iter().chain(services.iter().map(|service| service.san().to_string())).collect(),
         ttl_secs: lifetime.secs(),
         uses,
-        replace: false,
+        replace,
         grant,
         subject: None,
         keeps_grant: false,
@@ -89,9 +112,33 @@ pub(super) async fn create(visit: &Visit) -> Result<Page, Diagnostic> {
         format!("The token enrols {whom}; it expires {}.", at(reply.expires_at).relative_to(visit.now));
     let mut page =
         done("Created a token".to_owned(), command, vec![Message::new("created", Tone::Good, &text)], LIST);
-    let secret = Cell::prose(format!("`{}`", reply.token));
-    page.blocks.push(Block::Facts("Copy it now: it is stored nowhere", vec![("Token", secret)]));
+    let steps = vec![
+        ("Save as join.token, with mode 0600", Cell::copied(&reply.token)),
+        ("Then run", Cell::copied(join)),
+    ];
+    page.blocks.push(Block::Facts("On the new machine. Copy the token now: it is stored nowhere", steps));
     Ok(page)
+}
+
+/// Says why only a token that replaces can enrol a new key as `name`.
+async fn obstacle(visit: &Visit, name: &str) -> Result<Option<String>, Diagnostic> {
+    if visit.managers.blocks().await?.iter().any(|block| target_text(block.target.as_ref()) == name) {
+        return Ok(Some(format!("{name} is blocked")));
+    }
+    let is_active = visit.managers.node(name).await.is_ok_and(|holder| holder.revoked_at.is_none());
+    Ok(is_active.then(|| format!("{name} already exists")))
+}
+
+/// Returns the command that joins with a token. That is in a file, because other users can see arguments.
+fn join_command(role: &str, id: Option<&str>, manager: &str) -> String {
+    let id = id.map(|id| format!(" --id {id}")).unwrap_or_default();
+    match role {
+        "client" => format!("certus login certus://{manager} --token-file join.token{id}"),
+        "manager" => {
+            format!("certus manager join --manager {manager} --token-file join.token{id} --listen IP:7443")
+        }
+        _ => format!("certus worker start --manager {manager} --token-file join.token{id}"),
+    }
 }
 
 pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {

@@ -43,6 +43,8 @@ pub(crate) enum Style {
     /// A sentence, with code between backticks.
     Prose,
     Time,
+    /// Code with a button that copies it.
+    Copied,
 }
 
 /// A value on a page.
@@ -56,6 +58,8 @@ pub(crate) struct Cell {
     pub(crate) data: Option<String>,
     /// A second line.
     pub(crate) below: String,
+    /// The heading of that line's own column in files; empty if files omit it.
+    pub(crate) below_heading: &'static str,
     pub(crate) buttons: Vec<Form>,
 }
 
@@ -76,6 +80,10 @@ impl Cell {
 
     pub(crate) fn mono(text: impl ToString) -> Cell {
         Cell { style: Style::Mono, ..Cell::new(text) }
+    }
+
+    pub(crate) fn copied(text: impl ToString) -> Cell {
+        Cell { style: Style::Copied, ..Cell::new(text) }
     }
 
     pub(crate) fn number(text: impl ToString) -> Cell {
@@ -137,6 +145,11 @@ impl Cell {
         Cell { below: below.into(), ..self }
     }
 
+    /// Adds a second line, which files have as the column `heading`.
+    pub(crate) fn with_column(self, heading: &'static str, below: impl Into<String>) -> Cell {
+        Cell { below_heading: heading, ..self.below(below) }
+    }
+
     pub(crate) fn value(&self) -> &str {
         self.data.as_deref().unwrap_or(&self.text)
     }
@@ -147,7 +160,7 @@ impl Cell {
             Style::Number => "number",
             Style::Mono => "mono",
             Style::Badge => "badge",
-            Style::Prose => "prose",
+            Style::Prose | Style::Copied => "prose",
         }
     }
 
@@ -200,6 +213,8 @@ pub(crate) struct Field {
     /// The values and labels of a choice; empty for a text.
     pub(crate) choices: Vec<(&'static str, &'static str)>,
     pub(crate) is_required: bool,
+    /// True if the error on the page is about this field.
+    pub(crate) is_wrong: bool,
 }
 
 impl Field {

@@ -1,8 +1,13 @@
 //! A message with its next step. Diagnostics are written for a terminal, and become sentences here.
 
+use certus_client::view::manual::code_of;
 use certus_pki::Diagnostic;
 
 use super::cell::{Cell, Tone};
+use crate::address::address;
+
+/// The programs whose commands stand in hints.
+const PROGRAMS: [&str; 5] = ["certus", "systemctl", "journalctl", "kubectl", "df"];
 
 /// The words at which a sentence goes on after a command.
 const AFTER_COMMAND: [&str; 10] = ["lists", "shows", "names", "says", "has", "on", "with", "and", "or", "to"];
@@ -14,6 +19,8 @@ pub(crate) struct Message {
     pub(crate) facts: Vec<(String, Cell)>,
     pub(crate) details: Vec<Cell>,
     pub(crate) links: Vec<Cell>,
+    /// True for the error of a request. A wrong field refers to it.
+    pub(crate) is_error: bool,
 }
 
 impl Message {
@@ -32,6 +39,7 @@ impl Message {
             facts: Vec::new(),
             details: Vec::new(),
             links: Vec::new(),
+            is_error: false,
         }
     }
 
@@ -43,8 +51,11 @@ impl Message {
     }
 
     pub(crate) fn facts(mut self, why: &Diagnostic) -> Message {
-        self.facts
-            .extend(why.facts.iter().map(|(label, value)| (label_of(label).to_owned(), Cell::prose(value))));
+        self.facts.extend(why.facts.iter().map(|(label, value)| {
+            let is_code = value.starts_with("CT-") && code_of(value).is_some();
+            let href = if is_code { address("/explain", &[("code", value)]) } else { String::new() };
+            (label_of(label).to_owned(), Cell::prose(value).link(href))
+        }));
         self
     }
 
@@ -71,7 +82,9 @@ fn label_of(label: &str) -> &str {
 
 /// Gives a text a capital, a full stop, and backticks around its commands.
 fn sentence(text: &str, begins_with_name: bool) -> String {
-    let mut text = if text.contains('`') { text.to_owned() } else { with_commands(text) };
+    let parts = text.split('`').zip([false, true].into_iter().cycle());
+    let parts = parts.map(|(part, is_code)| if is_code { part.to_owned() } else { with_commands(part) });
+    let mut text = Vec::from_iter(parts).join("`");
     let first = text.split([' ', ',']).next().unwrap_or_default();
     if !begins_with_name && !first.is_empty() && first.bytes().all(|letter| letter.is_ascii_lowercase()) {
         text[..1].make_ascii_uppercase();
@@ -87,11 +100,12 @@ fn with_commands(text: &str) -> String {
     let mut marked = Vec::new();
     let mut is_command = false;
     while let Some(word) = words.next() {
-        let open = if word == "certus" && !is_command { "`" } else { "" };
-        is_command |= word == "certus";
+        let open = if PROGRAMS.contains(&word) && !is_command { "`" } else { "" };
+        is_command |= PROGRAMS.contains(&word);
         let bare = word.trim_end_matches(['.', ',', ';', ':']);
-        let ends =
-            is_command && (bare != word || words.peek().is_none_or(|next| AFTER_COMMAND.contains(next)));
+        let ends = is_command
+            && (bare != word
+                || words.peek().is_none_or(|next| next.is_empty() || AFTER_COMMAND.contains(next)));
         is_command &= !ends;
         marked.push(format!("{open}{bare}{}{}", if ends { "`" } else { "" }, &word[bare.len()..]));
     }
@@ -113,6 +127,8 @@ mod tests {
             ),
             ("certus approve lists who waits. Or not", "`certus approve` lists who waits. Or not."),
             ("start it: `certus worker start`", "Start it: `certus worker start`"),
+            ("certus node list shows `id`", "`certus node list` shows `id`"),
+            ("systemctl disable certus-manager. Or not", "`systemctl disable certus-manager`. Or not."),
             ("é", "é."),
         ] {
             assert_eq!(sentence(text, false), expected);

@@ -2,16 +2,17 @@
 
 use certus_client::audit_chain::Chain;
 use certus_client::operator::PAGE;
-use certus_client::view::records::{about, concerns, refusal_code};
+use certus_client::view::audit::{EVENTS, about, concerns, event_named, refusal_code};
 use certus_pki::Diagnostic;
 use certus_wire::v1;
 
 use crate::page::{Block, Cell, Field, Message, Page, Table, Tone};
-use crate::visit::{AFTER, Visit};
+use crate::visit::{AFTER, Visit, invalid};
 
 pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
     let node = visit.get("node");
-    let event = visit.get("event").replace([' ', '-'], "_");
+    let event = visit.given("event").map(|typed| event_named(&typed).map_err(|why| invalid("event", &why)));
+    let event = event.transpose()?.unwrap_or_default();
     let only_refused = !visit.choice("show", &["refused"])?.is_empty();
     let is_wanted = |entry: &&v1::AuditEntry| {
         (node.is_empty() || concerns(entry, node))
@@ -44,11 +45,12 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
         table.rows.extend(entries.filter(is_wanted).map(|entry| row(visit, entry)));
         unread = before;
     }
-    let filter = visit.filter(vec![
+    let mut filter = visit.filter(vec![
         Field::text("node", "By or about", "web-1"),
-        Field::text("event", "Event", "node revoked"),
+        Field::choice("event", "Event", "all", EVENTS),
         Field::choice("show", "Show", "all", &["refused"]),
     ]);
+    filter.fields[1].value.clone_from(&event);
     let mut blocks = vec![Block::Form(filter)];
     match broken {
         Some(broken) => {

@@ -11,6 +11,7 @@ use crate::page::{Block, Cell, Field, Form, Message, Page, Table, Tone};
 use crate::visit::{AFTER, Visit, invalid};
 
 pub(super) const HEADINGS: [&str; 7] = ["Holder", "Serial", "State", "Issued", "Renewal due", "Expires", ""];
+const HELD: &str = "Held by";
 const KINDS: [&str; 2] = ["services", "adopted"];
 const SHOWN: [&str; 2] = ["revoked", "all"];
 const ROLES: [&str; 3] = ["worker", "manager", "client"];
@@ -34,6 +35,7 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
     } else {
         fields.extend([
             Field::text("prefix", "Name begins with", "web-"),
+            Field::text("name", "Whole name", "ann"),
             Field::text("expiring", "Expires within", "7d"),
             Field::text("expiring_after", "But not within", "1d"),
             Field::choice("show", "Show", "current", &SHOWN),
@@ -41,7 +43,11 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
             Field::text("node", "Only the node", "web-1"),
             Field::choice("held_by", "Renewed by", "any", &HELD_BY),
         ]);
-        (selected(visit, &selection(visit)?, table).await?, command(visit))
+        let mut table = selected(visit, &selection(visit)?, table).await?;
+        if visit.get("show").is_empty() {
+            table.links.insert(0, ("With expired and revoked ones", visit.with("show", "all")));
+        }
+        (table, command(visit))
     };
     let blocks = vec![Block::Form(visit.filter(fields)), Block::Table(table)];
     Ok(Page { title: "Certificates".to_owned(), command, blocks })
@@ -56,6 +62,7 @@ fn selection(visit: &Visit) -> Result<selection::Certs, Diagnostic> {
         role: visit.given("role"),
         issuer: None,
         prefix: visit.given("prefix"),
+        name: visit.given("name"),
         expiring: visit.parsed("expiring")?,
         expiring_after: visit.parsed("expiring_after")?,
         revoked: show == "revoked",
@@ -70,6 +77,9 @@ fn selection(visit: &Visit) -> Result<selection::Certs, Diagnostic> {
         selection::Certs { node: Some(_), prefix: Some(_), .. } => {
             Err(invalid("node", &"choose a node, or the beginning of a name"))
         }
+        selection::Certs { name: Some(_), .. } if selection.node.is_some() || selection.prefix.is_some() => {
+            Err(invalid("name", &"choose a whole name, the beginning of one, or a node"))
+        }
         selection => Ok(selection),
     }
 }
@@ -77,7 +87,7 @@ fn selection(visit: &Visit) -> Result<selection::Certs, Diagnostic> {
 fn command(visit: &Visit) -> String {
     let flags = [visit.get("kind"), visit.get("show")].into_iter().filter(|flag| !flag.is_empty());
     let words = flags.fold("cert list".to_owned(), |words, flag| format!("{words} --{flag}"));
-    let names = ["prefix", "expiring", "expiring_after", "role", "node", "held_by"];
+    let names = ["prefix", "name", "expiring", "expiring_after", "role", "node", "held_by"];
     let options = names.map(|name| (format!("--{}", name.replace('_', "-")), visit.get(name)));
     visit.command(&words, &options.each_ref().map(|(option, value)| (option.as_str(), *value)))
 }
@@ -136,8 +146,11 @@ fn serial_of(cert: &v1::Cert) -> String {
 
 fn revocation(visit: &Visit, cert: &v1::Cert, is_of_node: bool) -> Option<Form> {
     // A manager is revoked by its removal.
+    let state = State::of(cert, visit.now);
+    // The revocation of an application's expired certificate ends its alarm.
+    let is_over = state == State::Revoked || state == State::Expired && (is_of_node || !cert.newest);
     let may = visit.may(Grant::Operate)
-        && !matches!(State::of(cert, visit.now), State::Revoked | State::Expired)
+        && !is_over
         && !(is_of_node && cert.newest && format::role(&cert.node) == "manager");
     may.then(|| Form::post("/revoke", "Revoke", &serial_of(cert)))
 }
@@ -148,9 +161,9 @@ pub(super) fn row(visit: &Visit, cert: &v1::Cert) -> Vec<Cell> {
     let serial = serial_of(cert);
     let is_current = cert.newest && cert.revoked_at.is_none();
     vec![
-        Cell::node(&cert.node, visit.cluster()),
+        Cell::node(&cert.node, visit.cluster()).with_column(HELD, ""),
         Cell::mono(&serial).link(format!("/certs/{serial}")),
-        Cell::badge(word, tone).below(reason),
+        Cell::badge(word, tone).with_column("Reason", reason),
         Cell::time(cert.issued_at, visit.now),
         Cell::time(if is_current { cert.renew_by } else { 0 }, visit.now),
         Cell::time(cert.not_after, visit.now),
@@ -161,17 +174,19 @@ pub(super) fn row(visit: &Visit, cert: &v1::Cert) -> Vec<Cell> {
 pub(super) fn service(visit: &Visit, service: &v1::ServiceCert) -> Vec<Cell> {
     let cert = format::of_service(service);
     let mut cells = row(visit, &cert);
-    cells[0] = Cell::prose(format::service_name(service)).below(format::service_holder(service));
+    cells[0] = Cell::prose(format::service_name(service)).with_column(HELD, format::service_holder(service));
     let by_name = |one| {
         [one, Form::post("/revoke", "Revoke name", &format!("service/{}", format::service_name(service)))]
     };
-    cells[6] = Cell::buttons(revocation(visit, &cert, false).into_iter().flat_map(by_name).collect());
+    let forms = revocation(visit, &cert, false).into_iter().flat_map(by_name);
+    // A name covers only valid certificates.
+    cells[6] = Cell::buttons(forms.take(if at(cert.not_after) < visit.now { 1 } else { 2 }).collect());
     cells
 }
 
 fn adopted(visit: &Visit, cert: &v1::AdoptedCert) -> Vec<Cell> {
     let mut cells = row(visit, &format::of_adopted(cert));
-    cells[0] = Cell::prose(&cert.name).below(cert.names.join(", "));
+    cells[0] = Cell::prose(&cert.name).with_column("Names", cert.names.join(", "));
     // The cluster has no copy of it.
     cells[1].href.clear();
     cells[4] = Cell::default();
@@ -210,7 +225,7 @@ pub(super) async fn one(visit: &Visit, serial: &str) -> Result<Page, Diagnostic>
     let name = service.map_or_else(|| format::short_node(&cert.node), format::service_name);
     let (holder, others) = match service {
         Some(service) => {
-            (Cell::prose(format::service_holder(service).trim_start_matches("on ")), ("prefix", &name))
+            (Cell::prose(format::service_holder(service).trim_start_matches("on ")), ("name", &name))
         }
         None => (Cell::node(&cert.node, visit.cluster()), ("node", &cert.node)),
     };
@@ -218,7 +233,8 @@ pub(super) async fn one(visit: &Visit, serial: &str) -> Result<Page, Diagnostic>
         0,
         Cell::new("All with this name").link(address("/certs", &[(others.0, others.1), ("show", "all")])),
     );
-    let time = |secs| Cell::time(secs, visit.now).below(format::rfc3339(secs));
+    message.links.insert(1, Cell::new("Audit").link(address("/audit", &[("node", &name)])));
+    let time = |secs| Cell::time(secs, visit.now);
     let mut facts = vec![
         ("Owner", holder),
         ("Serial", Cell::prose(format!("`{serial}`"))),

@@ -163,7 +163,7 @@ pub(crate) fn table(visit: &Visit, list: &v1::FlowList, rows: &[Row<'_>]) -> Tab
             Cell::number(row.number(|end| end.accepted)),
             Cell::number(row.number(|end| end.failures)),
             reported_by,
-            failure.unwrap_or_default(),
+            Cell { below_heading: "Reason", ..failure.unwrap_or_default() },
             why,
         ]
     };

@@ -3,32 +3,48 @@
 use certus_client::view::format::short_node;
 use certus_client::view::manual;
 use certus_client::view::reach::{Step, Verdict};
-use certus_pki::Diagnostic;
+use certus_pki::{Diagnostic, error_code};
 
 use crate::page::{Block, Cell, Field, Form, Message, Page, Tone};
 use crate::session::Session;
-use crate::visit::{Visit, invalid};
+use crate::visit::{FIELD, Visit, invalid};
 
 pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
     let (from, to) = (visit.get("from"), visit.get("to"));
-    let (command, blocks) = if from.is_empty() || to.is_empty() {
-        (visit.command("explain --help", &[]), vec![pair_form(from, to), code_form("")])
-    } else {
-        let reach = visit.managers.reach(from, to, visit.now).await?;
-        let names = [&reach.caller, &reach.server].map(|party| short_node(party));
-        let summary = Message::about(&names, reach.verdict.as_str(), tone(reach.verdict), &reach.summary);
-        let step = |step: &Step| {
-            Message::about(&names, step.verdict.as_str(), tone(step.verdict), &step.text)
-                .hint(step.hint.as_ref())
-        };
-        let mut blocks = vec![pair_form(from, to), Block::Messages("Answer", vec![summary])];
-        blocks.extend(reach.steps.chunk_by(|_, next| next.about != "peer").map(|steps| {
-            let title = if steps[0].about == "peer" { "Route" } else { "The two parties" };
-            Block::Messages(title, steps.iter().map(step).collect())
-        }));
-        (visit.command("explain", &[("", from), ("", to)]), blocks)
+    if from.is_empty() || to.is_empty() {
+        return Ok(Page {
+            command: visit.command("explain --help", &[]),
+            blocks: vec![pair_form(from, to), code_form("")],
+            ..forms()
+        });
+    }
+    let reach = match visit.managers.reach(from, to, visit.now).await {
+        Err(why) if why.code == error_code::UNKNOWN_NODE => {
+            let is_caller_known = visit.managers.reach(from, from, visit.now).await.is_ok();
+            return Err(why.fact(FIELD, if is_caller_known { "to" } else { "from" }));
+        }
+        reach => reach?,
     };
-    Ok(Page { title: "Explain".to_owned(), command, blocks })
+    let names = [&reach.caller, &reach.server].map(|party| short_node(party));
+    let summary = Message::about(&names, reach.verdict.as_str(), tone(reach.verdict), &reach.summary);
+    let step = |step: &Step| {
+        Message::about(&names, step.verdict.as_str(), tone(step.verdict), &step.text).hint(step.hint.as_ref())
+    };
+    let mut blocks = vec![pair_form(from, to), Block::Messages("Answer", vec![summary])];
+    blocks.extend(reach.steps.chunk_by(|_, next| next.about != "peer").map(|steps| {
+        let title = if steps[0].about == "peer" { "Route" } else { "The two parties" };
+        Block::Messages(title, steps.iter().map(step).collect())
+    }));
+    Ok(Page {
+        title: "Explain".to_owned(),
+        command: visit.command("explain", &[("", from), ("", to)]),
+        blocks,
+    })
+}
+
+/// Returns the page without a question.
+pub(crate) fn forms() -> Page {
+    Page { title: "Explain".to_owned(), blocks: vec![pair_form("", ""), code_form("")], ..Page::default() }
 }
 
 fn form(title: &'static str, button: &'static str, fields: Vec<(Field, &str)>) -> Block {

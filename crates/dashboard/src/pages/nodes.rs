@@ -84,9 +84,11 @@ const fn tone(state: NodeState) -> Tone {
     match state {
         NodeState::Ok => Tone::Good,
         NodeState::Revoked => Tone::Quiet,
-        NodeState::Away | NodeState::ConnectionKept | NodeState::CannotStore | NodeState::ProgramFails => {
-            Tone::Warning
-        }
+        NodeState::Away
+        | NodeState::ConnectionKept
+        | NodeState::CannotStore
+        | NodeState::ReloadRefused
+        | NodeState::ProgramFails => Tone::Warning,
         _ => Tone::Bad,
     }
 }
@@ -105,7 +107,7 @@ pub(super) async fn one(visit: &Visit, name: &str) -> Result<Page, Diagnostic> {
     if visit.may(Grant::Operate) && !node.revoked {
         let rotate = (state != NodeState::CertificateRevoked).then(|| Form::post("/rotate", "Rotate", &name));
         // A manager is revoked by its removal.
-        let revoke = detail.manager.is_none().then(|| Form::post("/revoke", "Revoke", &name));
+        let revoke = detail.manager.is_none().then(|| Form::post("/revoke", "Revoke node", &name));
         message.links.push(Cell::buttons(rotate.into_iter().chain(revoke).collect()));
     }
     let messages =
@@ -116,7 +118,11 @@ pub(super) async fn one(visit: &Visit, name: &str) -> Result<Page, Diagnostic> {
         blocks.extend(connections::of_party(visit, &node.identity).await?);
         blocks.extend(reported(visit, &report));
     }
-    let rows = detail.live.iter().map(|cert| certs::row(visit, cert)).collect();
+    let mut rows: Vec<_> = detail.live.iter().map(|cert| certs::row(visit, cert)).collect();
+    rows.iter_mut()
+        .flatten()
+        .flat_map(|cell| &mut cell.buttons)
+        .for_each(|form| form.button = "Revoke certificate");
     let links = vec![("All its certificates", address("/certs", &[("node", &name), ("show", "all")]))];
     blocks.push(Block::Table(Table {
         rows,

@@ -3,7 +3,7 @@
 use certus_client::view::alarms::{self, Alarm, Kind, Severity};
 use certus_client::view::format::{at, count, short_node, thousands};
 use certus_client::view::steps;
-use certus_pki::Diagnostic;
+use certus_pki::{Diagnostic, SpiffeId};
 use certus_wire::v1;
 
 use super::timeline;
@@ -11,9 +11,8 @@ use crate::address::address;
 use crate::page::{Block, Cell, Message, Page, Tile, Tone};
 use crate::visit::Visit;
 
-/// The most alarms of one kind, and the most subjects of one alarm.
+/// The most alarms of one kind.
 const OF_KIND_MAX: usize = 4;
-const SUBJECTS_MAX: usize = 8;
 
 pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
     let (status, outlook) =
@@ -60,33 +59,48 @@ fn message(alarm: &Alarm) -> Message {
         Severity::Notice => Tone::Quiet,
     };
     let (why, subjects) = (&alarm.diagnostic, &alarm.subjects);
-    let mut message = Message::about(subjects, alarm.severity.name(), tone, &why.message);
-    let lists_subjects = subjects.len() > 1 && !Kind::TRIALS.contains(&alarm.kind);
-    let shown = &subjects[..subjects.len().min(SUBJECTS_MAX)];
-    let more = if subjects.len() > shown.len() { ", …" } else { "" };
-    message = match alarm.kind {
-        _ if lists_subjects => message.detail(Some(format!("`{}`{more}", shown.join("`, `")))),
-        // The sentence names the subject, and the page of a node has the times.
-        Kind::Expired | Kind::Overdue => message,
-        _ if why.facts.iter().all(|(_, value)| subjects.contains(value)) => message,
-        _ => message.facts(why),
-    };
-    message = message.hint(why.hint.as_ref());
+    let mut message = Message::about(subjects, alarm.severity.name(), tone, &why.message)
+        .facts(why)
+        .hint(why.hint.as_ref());
     let is_worker = |kind| {
-        matches!(kind, Kind::Away | Kind::ConnectionKept | Kind::TrustUnsaved | Kind::CertificateUnsaved)
+        matches!(
+            kind,
+            Kind::Away
+                | Kind::ConnectionKept
+                | Kind::TrustUnsaved
+                | Kind::CertificateUnsaved
+                | Kind::ReloadRefused
+        )
     };
+    // A worker and an operator may share an id.
+    let node = why
+        .facts
+        .iter()
+        .flat_map(|(label, value)| [label, value])
+        .find_map(|text| text.parse::<SpiffeId>().ok());
+    message.links.extend(
+        alarm
+            .to_explain
+            .iter()
+            .map(|[from, to]| Cell::new("Explain").link(address("/explain", &[("from", from), ("to", to)]))),
+    );
     message.links.push(match (&subjects[..], alarm.kind) {
-        ([id], Kind::Expired | Kind::Overdue | Kind::Refused | Kind::Copied) => {
-            Cell::new(id).link(format!("/nodes/{id}"))
+        ([id], Kind::Expired | Kind::Overdue | Kind::Refused | Kind::Copied) if let Some(node) = node => {
+            Cell::new(id).link(format!("/nodes/{}/{id}", node.role))
         }
         ([id], kind) if is_worker(kind) => Cell::new(id).link(format!("/nodes/worker/{id}")),
+        ([name], Kind::ServiceExpired | Kind::ServicesOverdue | Kind::DueByHand) => {
+            Cell::new("Certificates").link(address("/certs", &[("name", name), ("show", "all")]))
+        }
         ([program], Kind::ProgramFails) => {
             let worker = program.rsplit(' ').next().unwrap_or_default();
             Cell::new(worker).link(format!("/nodes/worker/{worker}"))
         }
         // The whole map of a large cluster is wider than the screen.
         ([route], Kind::RouteRefused | Kind::RouteFails) => {
-            let server = alarms::route_parties(route).last().unwrap_or_default();
+            // The name of the route has a pattern, which the map does not know for the members of a service.
+            let of_route = alarms::route_parties(route).last().unwrap_or_default();
+            let server = alarm.to_explain.as_ref().map_or(of_route, |[_, server]| server);
             Cell::new("Map").link(address("/map", &[("node", server.trim_matches('"'))]))
         }
         ([service], Kind::ServiceDown | Kind::ReplicaDown) => {
@@ -116,6 +130,7 @@ pub(super) fn place(kind: Kind) -> (&'static str, &'static str) {
         | Kind::ConnectionKept
         | Kind::TrustUnsaved
         | Kind::CertificateUnsaved
+        | Kind::ReloadRefused
         | Kind::ListsAwaited
         | Kind::Unrecorded => ("Nodes", "/nodes"),
         Kind::ServiceExpired => ("Certificates", timeline::EXPIRED_SERVICES),
@@ -176,10 +191,10 @@ fn tiles(status: &v1::ClusterStatus) -> Vec<Tile> {
                 )
             }
             (_, Some(state)) if state.offline => "its key is offline".to_owned(),
-            _ => at(root).date(),
+            _ => String::new(),
         };
     let (backup, backup_detail) = match status.last_backup_at {
-        Some(made @ 1..) => (Cell::time(made, now), at(made).date()),
+        Some(made @ 1..) => (Cell::time(made, now), String::new()),
         _ => (Cell::new("none"), "recorded".to_owned()),
     };
     vec![
@@ -192,4 +207,32 @@ fn tiles(status: &v1::ClusterStatus) -> Vec<Tile> {
         Tile { label: "Root expires", value: Cell::time(root, now).link("/managers"), detail: root_detail },
         Tile { label: "Last backup", value: backup.link("/managers"), detail: backup_detail },
     ]
+}
+
+#[cfg(test)]
+#[path = "../../../client/src/view/alarms/every_kind.rs"]
+mod every_kind;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_alarm_is_shown_with_its_own_words() {
+        // Sentences get a capital, a full stop, and backticks around commands.
+        let plain = |text: &str| text.replace('`', "").trim_end_matches('.').to_lowercase();
+        for status in every_kind::statuses() {
+            let alarms = alarms::of(&status);
+            let messages = messages_of(&alarms);
+            assert_eq!(messages.len(), alarms.len());
+            for (Alarm { diagnostic: why, severity, .. }, message) in alarms.iter().zip(messages) {
+                assert_eq!(
+                    (message.badge.text.as_str(), message.facts.len()),
+                    (severity.name(), why.facts.len())
+                );
+                assert_eq!(plain(&message.text.text), plain(&why.message));
+                assert_eq!(plain(&message.details[0].text), plain(why.hint.as_ref().unwrap()));
+            }
+        }
+    }
 }

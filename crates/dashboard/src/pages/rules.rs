@@ -49,11 +49,13 @@ pub(super) fn row(visit: &Visit, rule: &v1::AdmissionRule) -> Vec<Cell> {
         } else {
             Cell::badge("ok", Tone::Good)
         },
-        Cell::prose(&rule.issuer).below(audience),
+        Cell::prose(&rule.issuer).with_column("Audience", audience),
         Cell::prose(claims.join(" ")),
-        Cell::prose(format!("{} {}", rule.role, rule.id))
-            .below(format!("{grant}{} at a time{names}", Lifetime::from_secs(rule.lifetime_secs))),
+        Cell::prose(format!("{} {}", rule.role, rule.id)).with_column(
+            "Terms",
+            format!("{grant}{} at a time{names}", Lifetime::from_secs(rule.lifetime_secs)),
+        ),
         Cell::new(thousands(admitted.count)).below(named(&admitted.names[..admitted.names.len().min(3)])),
-        Cell::time(rule.set_at, visit.now).below(short_node(&rule.by)),
+        Cell::time(rule.set_at, visit.now).with_column("Set by", short_node(&rule.by)),
     ]
 }

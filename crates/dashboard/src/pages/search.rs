@@ -1,5 +1,6 @@
 //! The search box: nodes, services, workloads, rules and tokens by the beginning of their names, serials and error codes.
 
+use certus_client::operator::PAGE;
 use certus_client::view::format;
 use certus_client::view::manual::code_of;
 use certus_client::view::selection::{Certs, Nodes, Tokens};
@@ -34,28 +35,43 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
         ..Nodes { prefix: prefix.clone(), ..Nodes::default() }.request()
     };
     let path = path.strip_prefix("service/").unwrap_or(path);
-    let of_services = async |all| {
-        let request = Certs { prefix: Some(path.to_owned()), all, ..Certs::default() }.request(visit.now);
-        managers.certs(v1::ListCertsRequest { limit: SHOWN, services: true, ..request }).await
+    let of_services = async |request: v1::ListCertsRequest| {
+        managers.certs(v1::ListCertsRequest { services: true, ..request }).await
     };
+    let by_name = Certs { prefix: Some(path.to_owned()), ..Certs::default() }.request(visit.now);
+    let expired = v1::ListCertsRequest {
+        all: true,
+        unrevoked: true,
+        expiring_before: Some(visit.now.secs()),
+        limit: PAGE,
+        ..by_name.clone()
+    };
+    let revoked = v1::ListCertsRequest { revoked: true, limit: SHOWN, ..by_name.clone() };
     let by_serial = async {
         if SerialPart::read(&digits).is_some() { managers.find_certs(&digits).await.ok() } else { None }
     };
     let is_token = name.len() >= TOKEN_DIGITS_MIN && name.bytes().all(|digit| digit.is_ascii_hexdigit());
     let all_tokens = async { if is_token { managers.tokens().await } else { Ok(Vec::new()) } };
-    let (found_nodes, services, by_serial, of_workloads, all_rules, all_tokens) = tokio::join!(
+    let (found_nodes, services, expired, revoked, by_serial, of_workloads, all_rules, all_tokens) = tokio::join!(
         managers.nodes(of_nodes),
-        of_services(false),
+        of_services(v1::ListCertsRequest { limit: SHOWN, ..by_name }),
+        of_services(expired),
+        of_services(revoked),
         by_serial,
         managers.workload_rules(name),
         managers.rules(),
         all_tokens
     );
     let (found_nodes, mut services, by_serial) = (found_nodes?, services?, by_serial.unwrap_or_default());
-    // An alarm may have named one that has expired.
-    if services.services.is_empty() && found_nodes.nodes.is_empty() {
-        services = of_services(true).await?;
+    services.services.extend(revoked?.services);
+    // A name with neither a valid nor a revoked certificate gets the one that has expired last.
+    for cert in expired?.services.into_iter().filter(|cert| !cert.replaced).rev() {
+        if services.services.iter().all(|known| format::service_name(known) != format::service_name(&cert)) {
+            services.services.push(cert);
+        }
     }
+    services.services.sort_by_key(|cert| !format::service_name(cert).eq_ignore_ascii_case(path));
+    let has_more_certs = !services.next.is_empty() || services.services.len() > SHOWN as usize;
     let of_serial = by_serial
         .certs
         .iter()
@@ -65,23 +81,26 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
         .chain(by_serial.services.iter().chain(&services.services).map(|cert| certs::service(visit, cert)));
     let (of_workloads, all_rules, all_tokens) = (of_workloads?, all_rules?, all_tokens?);
     let of_name = Tokens { prefix, ..Tokens::default() };
-    let more = |list: &str, prefix: &str, next: &[u8]| {
-        Vec::from_iter((!next.is_empty()).then(|| ("More", address(list, &[("prefix", prefix)]))))
+    let more = |list: &str, prefix: &str, has_more: bool| {
+        Vec::from_iter(has_more.then(|| ("More", address(list, &[("prefix", prefix)]))))
     };
     let tables = [
         Table {
-            links: more("/nodes", name, &found_nodes.next),
+            links: more("/nodes", name, !found_nodes.next.is_empty()),
             ..table("Nodes", &nodes::HEADINGS, found_nodes.nodes.iter().map(|node| nodes::row(visit, node)))
         },
         table("Workloads", &workloads::HEADINGS, of_workloads.iter().map(|rule| workloads::row(visit, rule))),
         Table {
-            links: more("/certs", path, &services.next),
+            links: more("/certs", path, has_more_certs),
             ..table("Certificates", &certs::HEADINGS, found_certs)
         },
         table(
             "Join rules",
             &rules::HEADINGS,
-            all_rules.iter().filter(|rule| rule.name.starts_with(name)).map(|rule| rules::row(visit, rule)),
+            all_rules
+                .iter()
+                .filter(|rule| rule.name.to_lowercase().starts_with(&name.to_lowercase()))
+                .map(|rule| rules::row(visit, rule)),
         ),
         table(
             "Tokens",

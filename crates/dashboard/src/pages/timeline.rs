@@ -33,7 +33,7 @@ const LANES: [(&str, &str, &str, bool); 12] = [
     ("expired", "Applications, not renewed", EXPIRED_SERVICES, false),
     ("worker", "Workers", "/certs?role=worker", true),
     ("manager", "Managers", "/certs?role=manager", true),
-    ("service", "ACME clients", "/certs?held_by=service", true),
+    ("service", "ACME clients, ports of managers", "/certs?held_by=service", true),
     ("program", "Applications of workers, workloads", "/certs?held_by=worker", true),
     ("manual", "Manually issued", "/certs?held_by=person", true),
     ("adopted", "Imported", "/certs?kind=adopted", false),

@@ -46,21 +46,28 @@ pub(super) async fn tokens(visit: &Visit) -> Result<Page, Diagnostic> {
     ]);
     let mut blocks = vec![Block::Form(filter), Block::Table(table.await?)];
     if visit.may(Grant::Operate) {
-        blocks.insert(0, Block::Form(creation(visit)));
+        blocks.insert(0, Block::Form(creation(visit.may(Grant::Admin))));
     }
     let command =
         visit.command("token list", &[("--state", &state), ("--role", role), ("--prefix", visit.get("id"))]);
     Ok(Page { title: "Tokens".to_owned(), command, blocks })
 }
 
-fn creation(visit: &Visit) -> Form {
+/// Returns a page with only the form that creates a token.
+pub(crate) fn creation_page(is_admin: bool) -> Page {
+    Page { title: "Tokens".to_owned(), blocks: vec![Block::Form(creation(is_admin))], ..Page::default() }
+}
+
+fn creation(is_admin: bool) -> Form {
     let mut fields = vec![
         Field::text("node", "Only for id", "any"),
+        Field::choice("replace", "Replace a node with that id", "no", &["yes"]),
         Field::text("names", "DNS names, addresses", "none"),
+        Field::text("services", "Member of services", "none"),
         Field::text("lifetime", "Lifetime", "24h"),
         Field::text("uses", "Uses", "1"),
     ];
-    if visit.may(Grant::Admin) {
+    if is_admin {
         fields.insert(0, Field::choice("role", "For a", "worker", &["client", "manager"]));
         fields.push(Field::choice("grant", "Permission level of a client", "read", &["operate", "admin"]));
     }
@@ -88,7 +95,7 @@ pub(crate) fn row(visit: &Visit, token: &v1::Token) -> Vec<Cell> {
         Cell::new(format!("{} of {}", token.used, token.uses)),
         if is_until_revoked(token) { Cell::new("never") } else { Cell::time(token.expires_at, visit.now) },
         Cell::node(&token.by, visit.cluster()),
-        Cell::prose(token.sans.join(", ")).below(token_terms(token)),
+        Cell::prose(token.sans.join(", ")).with_column("Settings", token_terms(token)),
         Cell::buttons(may_revoke.then(|| Form::post("/revoke-token", "Revoke", &id)).into_iter().collect()),
     ]
 }

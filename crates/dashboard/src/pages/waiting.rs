@@ -25,7 +25,7 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
             Cell::mono(request_code(one)),
             Cell::new(&one.role),
             Cell::new(&one.id),
-            Cell::prose(one.machine.replace('`', "'")).below(&one.address),
+            Cell::prose(one.machine.replace('`', "'")).with_column("Address", &one.address),
             Cell::time(one.since, visit.now),
             // The approval of an operator asks for it.
             if one.role == "worker" {

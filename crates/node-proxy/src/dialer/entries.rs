@@ -1,9 +1,10 @@
 //! The entries of a peer's `address`. Each has its own policy, because a server must have the name of its own entry.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use certus_pki::{AcceptPolicy, Rejection};
-use certus_tls::{Client, ConnectionInfo, Credentials};
+use certus_tls::{Client, ConnectionInfo, Credentials, PeerIdentity};
 
 use crate::dialer::dial::{Dialer, accept_policy};
 use crate::spec::PeerSpec;
@@ -75,5 +76,13 @@ impl Entries {
     /// Returns the live connections that `next` would reject, with the reason.
     pub(crate) fn rejected_by(&self, next: &Entries) -> Vec<(ConnectionInfo, Rejection)> {
         self.paired(next).flat_map(|(own, next)| next.client.shadow(&own.client)).collect()
+    }
+
+    /// Returns the recent servers without a live connection, each with the reason for which `next` would reject it.
+    pub(crate) fn recent(&self, next: &Entries) -> Vec<(ConnectionInfo, Option<Rejection>)> {
+        let all = self.paired(next).flat_map(|(own, next)| own.client.shadow_recent(&next.client));
+        // Entries with one policy accept the same servers.
+        let mut known = BTreeSet::new();
+        all.filter(|(server, _)| known.insert(server.peer.as_ref().map(PeerIdentity::name))).collect()
     }
 }

@@ -8,6 +8,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get_service, post_service};
 use certus_node_proxy::plaintext_clients::{PlaintextClients, PlaintextStatus};
+use certus_node_proxy::shadow::Shadow;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Bundle, Lifetime, Purpose, Root, UnixTime};
 use certus_runtime::report::failures::Failures;
@@ -118,16 +119,25 @@ async fn shadow(State(seen): State<Seen>, pem: String) -> Response {
         None => Bundle::of_authorities(epoch, roots, revoked),
     }
     .with_distrusted(distrusted);
-    let registry = seen.credentials.registry();
-    let refused: Vec<Value> = seen
-        .credentials
-        .shadow(&candidate)
-        .iter()
-        .map(|(info, rejection)| {
-            json!({ "connection": connection(info), "why": diagnostic_json(&rejection.explain()) })
-        })
-        .collect();
-    json_response(StatusCode::OK, &json!({ "live": registry.live(), "refused": refused }))
+    let refused = seen.credentials.shadow(&candidate).into_iter().map(|(info, why)| (info, why.explain()));
+    let recent = seen.credentials.shadow_recent(&candidate).into_iter();
+    shadow_response(&Shadow {
+        is_unused: false,
+        live: seen.credentials.registry().live(),
+        refused: refused.collect(),
+        recent: recent.map(|(info, why)| (info, why.map(|why| why.explain()))).collect(),
+    })
+}
+
+pub(super) fn shadow_response(shadow: &Shadow) -> Response {
+    let entry = |info, why, is_open: bool| json!({ "connection": connection(info), "open": is_open, "why": diagnostic_json(why) });
+    let live = shadow.refused.iter().map(|(info, why)| entry(info, why, true));
+    let recent = shadow.recent.iter().filter_map(|(info, why)| Some(entry(info, why.as_ref()?, false)));
+    let refused = Vec::from_iter(live.chain(recent));
+    json_response(
+        StatusCode::OK,
+        &json!({ "live": shadow.live, "recent": shadow.recent.len(), "unused": shadow.is_unused, "refused": refused }),
+    )
 }
 
 /// Parses roots like the files of a listener: an invalid root among several is skipped.
@@ -136,7 +146,7 @@ fn roots_of(pem: &str) -> Result<Vec<Root>, Diagnostic> {
     read.map(|material| material.roots().to_vec()).map_err(Diagnostic::from)
 }
 
-pub(super) fn connection(info: &ConnectionInfo) -> Value {
+fn connection(info: &ConnectionInfo) -> Value {
     let peer = info.peer.as_ref().map(|peer| &peer.peer);
     json!({
         "name": &*info.name,

@@ -1,6 +1,6 @@
-//! The TCP ports for health, readiness and metrics, which everybody who reaches them can use.
+//! The TCP ports for health, readiness and metrics.
 //!
-//! Their clients do not authenticate. So each connection gets one response and a short life, and at the limit
+//! Only one of them authenticates its clients. So each connection gets one response and a short life, and at the limit
 //! the oldest one is closed: a client that holds connections open uses few file descriptors and blocks no
 //! other client.
 
@@ -13,7 +13,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
 use certus_pki::defaults::{METRICS_CONNECTION_LIFETIME, METRICS_CONNECTIONS_MAX};
-use certus_pki::{Diagnostic, error_code};
+use certus_pki::{Diagnostic, Explain, SpiffeId, error_code};
 use certus_runtime::clock::duration;
 use certus_runtime::log_throttle::LogThrottle;
 use certus_runtime::net::http1;
@@ -22,12 +22,14 @@ use certus_runtime::net::listen::{
     Acceptor, ConnectionLimit, ConnectionSlot, TcpListeners, UnauthenticatedLimits, accept_connections,
     open_all,
 };
+use certus_tls::{Credentials, Server};
+use certus_wire::v1;
 use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::{Admin, AdminError, is_of_service, is_warning, metrics_text, router};
+use super::{Admin, AdminError, MetricsTls, Scraper, is_of_service, is_warning, metrics_text, router};
 
 /// The maximum size of a request's header. A collector's has some hundred bytes.
 const HEADER_BYTES_MAX: usize = 16 << 10;
@@ -44,10 +46,11 @@ pub struct AdminPorts {
 }
 
 /// The routes that a port serves.
-#[derive(Clone, Copy)]
 enum PortRoutes {
-    /// Everything, for users of this machine.
-    All,
+    /// Everything, for users of this machine. A worker adds the routes of its [`Scraper`].
+    All(Router),
+    /// Metrics, health and readiness, for the clients that this listener accepts.
+    Tls(Arc<Server>),
     /// Metrics, health and readiness.
     Metrics,
     /// Health and readiness.
@@ -55,7 +58,8 @@ enum PortRoutes {
 }
 
 /// Ports that are bound and do not answer yet.
-pub(crate) struct OpenPorts(Vec<(Arc<TcpListeners>, PortRoutes)>);
+#[derive(Default)]
+pub struct OpenPorts(Vec<(Arc<TcpListeners>, PortRoutes)>);
 
 impl AdminPorts {
     /// Creates the ports for metrics and for health.
@@ -79,7 +83,8 @@ impl AdminPorts {
                 false => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a loopback address")),
             };
             let bound = bound.map_err(|error| AdminError::of_port(super::METRICS_ADDRESS, address, error))?;
-            let content = if address.ip().is_loopback() { PortRoutes::All } else { PortRoutes::Metrics };
+            let content =
+                if address.ip().is_loopback() { PortRoutes::All(Router::new()) } else { PortRoutes::Metrics };
             open.push((Arc::new(TcpListeners::new(bound)), content));
         }
         if let Some(address) = self.health {
@@ -92,13 +97,43 @@ impl AdminPorts {
 }
 
 impl OpenPorts {
+    /// Binds the port for metrics over mutual TLS too, by default at `default`. Returns what the managers must know of it.
+    ///
+    /// # Errors
+    /// The address cannot be bound.
+    pub async fn add_tls(
+        &mut self,
+        port: &MetricsTls,
+        default: SocketAddr,
+        (own, credentials): (&SpiffeId, Credentials),
+        inherited: &Inherited,
+    ) -> Result<v1::MetricsPort, AdminError> {
+        let address = port.listen.unwrap_or(default);
+        let failed = |error| AdminError::of_port(super::METRICS_TLS_ADDRESS, address, error);
+        let listeners = TcpListeners::new(open_all("metrics-tls", address, inherited).await.map_err(failed)?);
+        let address = listeners.bound().map_err(failed)?.to_string();
+        let scrapers = Vec::from_iter(port.scrapers.iter().map(ToString::to_string));
+        tracing::info!(address, workers = scrapers.join(","), "serving metrics over mutual TLS");
+        self.0.push((Arc::new(listeners), PortRoutes::Tls(Arc::new(port.server(own, credentials)))));
+        Ok(v1::MetricsPort { address, scrapers })
+    }
+
+    /// Adds the routes of `scraper` to the port on loopback, if there is one.
+    pub(crate) fn add_scraper(&mut self, scraper: &Arc<Scraper>) {
+        for (listeners, content) in &mut self.0 {
+            if let (PortRoutes::All(more), Ok(address)) = (content, listeners.bound()) {
+                *more = scraper.router(address);
+            }
+        }
+    }
+
     /// Returns the sockets, for the next process.
     pub(crate) fn sockets(&self) -> Vec<Open> {
         self.0.iter().map(|(listener, _)| Open::Tcp(Arc::downgrade(listener))).collect()
     }
 
     /// Serves the ports until `stop`. Accepts no more connections once `closing` is cancelled.
-    pub(crate) fn serve(
+    pub fn serve(
         self,
         admin: &Admin,
         closing: &CancellationToken,
@@ -106,8 +141,9 @@ impl OpenPorts {
     ) -> JoinHandle<()> {
         let serving = self.0.into_iter().map(|(listener, content)| {
             let router = content.router(admin.clone());
+            let tls = if let PortRoutes::Tls(server) = &content { Some(server.clone()) } else { None };
             let port =
-                Port { name: content.name(), router, stop: stop.clone(), throttle: LogThrottle::default() };
+                Port { name: content.name(), router, tls, stop: stop.clone(), throttle: Arc::default() };
             serve(listener, port, closing.clone())
         });
         let serving = join_all(serving);
@@ -116,13 +152,13 @@ impl OpenPorts {
 }
 
 impl PortRoutes {
-    const fn name(self) -> &'static str {
+    const fn name(&self) -> &'static str {
         if matches!(self, PortRoutes::Health) { "health" } else { "metrics" }
     }
 
-    fn router(self, admin: Admin) -> Router {
-        if matches!(self, PortRoutes::All) {
-            return router(admin);
+    fn router(&self, admin: Admin) -> Router {
+        if let PortRoutes::All(more) = self {
+            return router(admin).merge(more.clone());
         }
         let probe = |is_ignored: fn(&Diagnostic) -> bool| {
             let reasons = admin.reasons.clone();
@@ -154,11 +190,13 @@ async fn serve(listener: Arc<TcpListeners>, port: Port, closing: CancellationTok
     }
 }
 
+#[derive(Clone)]
 struct Port {
     name: &'static str,
     router: Router,
+    tls: Option<Arc<Server>>,
     stop: CancellationToken,
-    throttle: LogThrottle,
+    throttle: Arc<LogThrottle>,
 }
 
 impl Acceptor for Port {
@@ -170,8 +208,8 @@ impl Acceptor for Port {
         METRICS_CONNECTIONS_MAX
     }
 
-    fn serve(&self, tcp: TcpStream, _from: SocketAddr, slot: ConnectionSlot) {
-        tokio::spawn(respond(tcp, self.router.clone(), slot, self.stop.clone()));
+    fn serve(&self, tcp: TcpStream, from: SocketAddr, slot: ConnectionSlot) {
+        tokio::spawn(respond(tcp, from, self.clone(), slot));
     }
 
     fn rejected(&self, _from: SocketAddr, _why: Diagnostic) {}
@@ -187,10 +225,25 @@ impl Acceptor for Port {
 }
 
 /// Answers one request, unless that takes too long or the connection is evicted.
-async fn respond(tcp: TcpStream, router: Router, slot: ConnectionSlot, stop: CancellationToken) {
+async fn respond(tcp: TcpStream, from: SocketAddr, port: Port, slot: ConnectionSlot) {
+    let Port { router, tls, stop, throttle, .. } = port;
     let mut server = http1::Server::new(router);
     server.options.keep_alive(false).max_buf_size(HEADER_BYTES_MAX);
-    let response = server.answer(Box::new(tcp));
+    let response = async {
+        let Some(tls) = tls else { return server.answer(Box::new(tcp)).await };
+        match tls.accept(tcp).await {
+            Ok(stream) => {
+                slot.authenticated();
+                server.answer(Box::new(stream)).await;
+            }
+            Err(error) => {
+                if let Some(before) = throttle.allow(Instant::now()) {
+                    let why = error.cause.explain();
+                    tracing::warn!(%from, code = %why.code, %why, before, "refused a client of the metrics port");
+                }
+            }
+        }
+    };
     tokio::select! {
         _ = tokio::time::timeout(duration(METRICS_CONNECTION_LIFETIME), response) => {}
         () = slot.evicted() => {}

@@ -13,7 +13,7 @@ use certus_pki::error_code;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::connections::{connection, diagnostic_json, json_response};
+use super::connections::{diagnostic_json, json_response, shadow_response};
 use crate::config_handle::ConfigHandle;
 
 /// The largest configuration, encoded as JSON.
@@ -38,15 +38,10 @@ async fn shadow(State(config): State<ConfigHandle>, body: String) -> Response {
     let Some((path, text)) = read(&body) else {
         return bad_request(&Diagnostic::new(error_code::BAD_MESSAGE, "expected a path and a text"));
     };
-    let shadow = match config.shadow_of_text(&text, Path::new(&path)).await {
-        Ok(shadow) => shadow,
-        Err(why) => return bad_request(&why),
-    };
-    let refused = shadow.refused.iter();
-    let refused: Vec<Value> = refused
-        .map(|(info, why)| json!({ "connection": connection(info), "why": diagnostic_json(why) }))
-        .collect();
-    json_response(StatusCode::OK, &json!({ "live": shadow.live, "refused": refused }))
+    match config.shadow_of_text(&text, Path::new(&path)).await {
+        Ok(shadow) => shadow_response(&shadow),
+        Err(why) => bad_request(&why),
+    }
 }
 
 fn read(body: &str) -> Option<(String, Zeroizing<String>)> {

@@ -53,6 +53,8 @@ pub(crate) struct State {
     pub(crate) unsaved_certificate: Option<Diagnostic>,
     /// Set while the trust in force is not stored.
     pub(crate) unsaved_trust: Option<Diagnostic>,
+    /// Set from a refused reload until a later one succeeds.
+    pub(crate) refused_reload: Option<Diagnostic>,
     /// The managers' refusals of the node's certificate.
     pub(crate) refused: CertificateRefusals,
 }
@@ -294,6 +296,7 @@ impl CredentialTask {
                 }
                 self.set_staleness(staleness);
             }
+            CredentialEvent::ReloadRefused(why) => self.state.send_modify(|state| state.refused_reload = why),
             CredentialEvent::RenewNow(waiter) if self.is_removed() => {
                 let _ = waiter.send(Err(RenewError::Removed));
             }

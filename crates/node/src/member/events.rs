@@ -20,6 +20,8 @@ pub(crate) enum CredentialEvent {
     Renewed(Box<Result<Renewed, RenewError>>),
     /// A new configuration: the managers' addresses (empty if it names none), and the staleness policy.
     Reconfigured(Vec<String>, Staleness),
+    /// Why the last reload was refused; `None` after one that has succeeded.
+    ReloadRefused(Option<certus_pki::Diagnostic>),
     /// A request for a new certificate now. The sender is answered when it is in force.
     RenewNow(oneshot::Sender<Result<(), RenewError>>),
     /// The source of the tokens by which a rule admits the node.

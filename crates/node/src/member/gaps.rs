@@ -22,6 +22,7 @@ pub(super) fn report(credentials: &Credentials, state: &watch::Receiver<State>) 
         expired: grouped(expired, true),
         unsaved_trust: state.unsaved_trust.as_ref().map(explanation_to_wire),
         unsaved_certificate: state.unsaved_certificate.as_ref().map(explanation_to_wire),
+        refused_reload: state.refused_reload.as_ref().map(explanation_to_wire),
         ..v1::Gaps::default()
     };
     bound_gaps(&mut gaps);

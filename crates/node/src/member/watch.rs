@@ -51,6 +51,7 @@ const REPORTS_QUEUED_MAX: usize = 2;
 pub(crate) struct Reported {
     /// See `WatchReport.installation` in the protocol.
     pub(crate) installation: Vec<u8>,
+    pub(crate) metrics_port: Option<v1::MetricsPort>,
     pub(crate) dependents: Dependents,
     /// The newest report of the node's connections.
     pub(crate) traffic: watch::Receiver<Option<v1::Traffic>>,
@@ -182,7 +183,7 @@ async fn watch_once(
     events: &mpsc::Sender<CredentialEvent>,
     enforced: &mut watch::Receiver<Enforced>,
     (clocks, journal, services): (&mut ClockCheck, &mut Journal, &mut Services),
-    Reported { installation, dependents, traffic, state, .. }: &Reported,
+    Reported { installation, metrics_port, dependents, traffic, state, .. }: &Reported,
     attempts: &mut Attempts,
 ) -> StreamEnd {
     let (reports, outgoing) = mpsc::channel(REPORTS_QUEUED_MAX);
@@ -218,6 +219,7 @@ async fn watch_once(
         kept,
         gaps: Some(reported_gaps.clone()),
         journal: journal.head(),
+        metrics: metrics_port.clone(),
         ..report(reported.epoch, 0)
     };
     if reports.send(first).await.is_err() {

@@ -7,7 +7,7 @@ use certus_runtime::clock::system_clock;
 use certus_sources::ct_watch::CtWatchSpec;
 use certus_tls::Clock;
 
-use crate::admin::AdminPorts;
+use crate::admin::{AdminPorts, MetricsTls, ReloadRequests};
 use crate::config_handle::{Parser, Settings};
 use crate::crl_file::CrlFileSpec;
 use crate::member::enrol::Enrolment;
@@ -39,6 +39,7 @@ pub struct NodeBuilder<Kind> {
     pub(super) admin_ports: AdminPorts,
     pub(super) watch_ct: Option<CtWatchSpec>,
     pub(super) parser: Option<Parser>,
+    pub(super) reloads: Option<ReloadRequests>,
     pub(super) clock: Clock,
 }
 
@@ -49,6 +50,7 @@ pub struct ForWorker {
     pub(super) enrolment: Enrolment,
     pub(super) publish: Option<CrlFileSpec>,
     pub(super) delivery: Option<(Option<PathBuf>, Probe)>,
+    pub(super) metrics_tls: Option<MetricsTls>,
 }
 
 /// The kind of a [`NodeBuilder`] for a node without a cluster.
@@ -66,6 +68,7 @@ impl<Kind> NodeBuilder<Kind> {
             admin_ports: AdminPorts::default(),
             watch_ct: None,
             parser: None,
+            reloads: None,
             clock: system_clock(),
         }
     }
@@ -100,6 +103,12 @@ impl<Kind> NodeBuilder<Kind> {
         Self { parser: Some(Box::new(parser)), ..self }
     }
 
+    /// Passes the admin socket's requests for a reload to this queue.
+    #[doc(hidden)]
+    pub fn reloads(self, requests: ReloadRequests) -> Self {
+        Self { reloads: Some(requests), ..self }
+    }
+
     /// Replaces the machine's clock.
     pub fn clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
@@ -111,7 +120,7 @@ impl NodeBuilder<ForWorker> {
     pub fn worker(data_dir: impl Into<PathBuf>) -> Self {
         let enrolment = Enrolment::default();
         NodeBuilder::new(
-            ForWorker { id: None, token: None, enrolment, publish: None, delivery: None },
+            ForWorker { id: None, token: None, enrolment, publish: None, delivery: None, metrics_tls: None },
             data_dir.into(),
         )
     }
@@ -131,6 +140,13 @@ impl NodeBuilder<ForWorker> {
     /// Keeps a file current with the cluster's CRLs.
     pub fn publish(mut self, publish: Option<CrlFileSpec>) -> Self {
         self.kind.publish = publish;
+        self
+    }
+
+    /// Serves the metrics over mutual TLS.
+    #[doc(hidden)]
+    pub fn metrics_tls(mut self, port: Option<MetricsTls>) -> Self {
+        self.kind.metrics_tls = port;
         self
     }
 

@@ -47,6 +47,18 @@ impl super::Node {
         Ok(done)
     }
 
+    /// Shows a refused reload in `/ready`, in the metrics and to the managers. `None` ends that.
+    #[doc(hidden)]
+    #[certus_runtime::boxed]
+    pub async fn set_refused_reload(&self, why: Option<certus_pki::Diagnostic>) {
+        self.metrics.task_failing(certus_runtime::metrics::SideTask::Reload, why.is_some());
+        self.refused_reload.lock().clone_from(&why);
+        if let Some(member) = &self.member {
+            // Fails only if the credential task has ended, which `Node::failed` reports.
+            let _ = member.events.send(crate::member::events::CredentialEvent::ReloadRefused(why)).await;
+        }
+    }
+
     /// Sets whether the node reports its listeners, peer entries, connections and failures to the managers, as it does
     /// by default. No effect for an agent.
     pub fn set_reporting(&self, is_on: bool) {

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{ForWorker, Member, Node, NodeBuilder, StartError, Startup, notify_previous, programs};
+use crate::admin::Scraper;
 use crate::member::credential_task::{CredentialTask, Disk, State, WatchedManager};
 use crate::member::dependents::Dependents;
 use crate::member::enrol::{EnrolOptions, Enrolled, JoinMethod, enrol_by, learned};
@@ -41,7 +42,7 @@ impl NodeBuilder<ForWorker> {
     /// A [`StartError`]. Nothing runs then, and a previous process continues.
     #[boxed]
     pub async fn start(self) -> Result<Node, StartError> {
-        let ForWorker { id, token, enrolment, mut publish, delivery } = self.kind;
+        let ForWorker { id, token, enrolment, mut publish, delivery, metrics_tls } = self.kind;
         let settings = self.settings;
         let programs = programs::of(settings.certificates, &mut publish, delivery);
         let options = EnrolOptions { role: certus_pki::Role::Worker, id, token, clock: self.clock };
@@ -72,6 +73,8 @@ impl NodeBuilder<ForWorker> {
             is_reporting,
             events: events.clone(),
             state: seen,
+            scraper: Scraper::new(stored.identity.clone(), credentials.clone()),
+            metrics_port: None,
             dependents: None,
             certificates: watch::Sender::new(programs.plan.certificates.clone()),
             _publisher: publisher.clone(),
@@ -84,6 +87,8 @@ impl NodeBuilder<ForWorker> {
             listeners: settings.listeners,
             peers: settings.peers,
             parser: self.parser,
+            reloads: self.reloads,
+            metrics_tls,
             own: None,
             admin_ports: self.admin_ports,
             stop: CancellationToken::new(),
@@ -103,6 +108,10 @@ impl NodeBuilder<ForWorker> {
         let metrics = node.metrics.clone();
         let learned = learned(&identity_dir);
         let api = Api::of_node(managers, &learned, credentials.clone(), metrics.clone());
+        let metrics_port = node.member.as_ref().and_then(|member| {
+            member.scraper.api.get_or_init(|| api.clone());
+            member.metrics_port.clone()
+        });
         let watch_stop = stop.child_token();
         let enforced = Enforced { epoch: credentials.current().epoch(), ..Enforced::default() };
         let (enforced, reports) = watch::channel(enforced);
@@ -171,6 +180,7 @@ impl NodeBuilder<ForWorker> {
             (
                 Reported {
                     installation,
+                    metrics_port,
                     dependents,
                     traffic,
                     state: reported_state,

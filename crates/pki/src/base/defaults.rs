@@ -123,6 +123,14 @@ pub const API_LISTEN: &str = "0.0.0.0:7443";
 
 /// The port of a manager for external clients: ACME over HTTPS.
 pub const PUBLIC_PORT: u16 = 7444;
+/// The port at which a manager serves its metrics over mutual TLS.
+pub const MANAGER_METRICS_TLS_PORT: u16 = 9753;
+/// The port at which a worker serves its metrics over mutual TLS.
+pub const WORKER_METRICS_TLS_PORT: u16 = 9754;
+/// How long a node remembers a caller for `certus node shadow`.
+pub const RECENT_CALLER_TIME: Lifetime = Lifetime::from_hours(24);
+/// The most callers that a node remembers.
+pub const RECENT_CALLERS_MAX: usize = 2_048;
 /// The lifetime of a service's certificate with the profile `short`: a week, less the day in which a client renews.
 pub const SERVICE_LIFETIME_SHORT: Lifetime = Lifetime::from_days(6);
 /// How long an ACME order can be finished. A person may have to set a DNS record meanwhile.
@@ -139,6 +147,8 @@ pub const MANUAL_LIFETIME_MAX: Lifetime = Lifetime::from_days(366);
 pub const MANUAL_WARNING: Lifetime = Lifetime::from_days(30);
 /// The least of that time, for a certificate with a short lifetime.
 pub const MANUAL_WARNING_MIN: Lifetime = Lifetime::from_days(7);
+/// The longest lifetime of a manually issued client certificate that is meant to expire, and so raises no alarm.
+pub const TEMPORARY_LIFETIME_MAX: Lifetime = Lifetime::from_days(7);
 /// The longest lifetime of a workload's certificate, and the default.
 pub const WORKLOAD_LIFETIME: Lifetime = Lifetime::from_hours(24);
 /// The shortest `lifetime` of a workload: each renewal is an entry in the managers' log.
@@ -340,6 +350,10 @@ table! {
     "connection: idle timeout after one side has closed", HALF_CLOSED_TIMEOUT, "`limits.half_closed_timeout`", "the client may be gone, and must not hold the connection for ever";
     "health and metrics on loopback: connections", METRICS_CONNECTIONS_MAX, "fixed", "every user of the machine can connect: a new one closes the oldest";
     "health and metrics on loopback: lifetime of a connection", METRICS_CONNECTION_LIFETIME, "fixed", "it has one request, which takes milliseconds";
+    "metrics over mutual TLS: port of a manager", MANAGER_METRICS_TLS_PORT, "`--metrics-tls-listen`", "open only with `--metrics-for`";
+    "metrics over mutual TLS: port of a worker", WORKER_METRICS_TLS_PORT, "`--metrics-tls-listen`", "a worker and a manager can share a machine";
+    "`node shadow`: how long a caller is remembered", RECENT_CALLER_TIME, "fixed", "daily jobs count too";
+    "`node shadow`: remembered callers", RECENT_CALLERS_MAX, "fixed", "each takes about 3 KiB; at the limit, the older half is dropped";
     "node: size of the audit log", format!("{} MiB, and the previous file", AUDIT_FILE_BYTES_MAX >> 20), "fixed", "about 40,000 events, or hours of an attack";
     "node: rejected callers per minute with their own audit events", AUDITED_CALLERS_MAX, "fixed", "the others share one event with a count: they cannot fill the disk";
     "ACME: timeout of `dns_hook`", ACME_HOOK_TIMEOUT, "`dns_hook_timeout`", "the API of a DNS provider answers sooner";
@@ -349,6 +363,7 @@ table! {
     "longest lifetime of a certificate of `cert sign --cluster`", MANUAL_LIFETIME_MAX, "fixed", "the intermediate CA for applications is replaced a year before it expires";
     "warning before a manually issued certificate expires", MANUAL_WARNING, "fixed", "a person has to install the next one";
     "shortest warning before a manually issued certificate expires", MANUAL_WARNING_MIN, "fixed", "a shorter warning can fall on days off";
+    "longest lifetime of a temporary client certificate", TEMPORARY_LIFETIME_MAX, "fixed", "its expiry is planned, so it raises no alarm";
     "workload certificate lifetime", WORKLOAD_LIFETIME, "`lifetime` of a workload", "most SPIFFE libraries read no CRL";
     "entries in `certificates`, and in `workloads`", PROGRAMS_MAX, "fixed", "a worker reports all of them in one message";
     "ACME: lifetime of an order", ORDER_LIFETIME, "fixed", "a person may have to set a DNS record";

@@ -320,6 +320,8 @@ codes! {
     BACKUP_OLD = 3339;
     /// A certificate by ACME or by hand has expired without a successor.
     SERVICE_EXPIRED = 3340;
+    /// A node has refused its new configuration, and runs with the previous one.
+    RELOAD_REFUSED = 3341;
 
     /// There is already data at the place for new data.
     ALREADY_EXISTS = 4101;

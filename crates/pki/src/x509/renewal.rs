@@ -46,9 +46,19 @@ pub fn due_by_hand_at(issued_at: UnixTime, not_after: UnixTime) -> UnixTime {
 }
 
 /// Returns the time from which the status warns of such a certificate: when it is due, and at least [`MANUAL_WARNING_MIN`]
-/// before its expiry.
+/// before its expiry. One for a day or less cannot reach into days off unnoticed, so its warning begins when it is due.
 pub fn warning_by_hand_at(issued_at: UnixTime, not_after: UnixTime) -> UnixTime {
-    due_by_hand_at(issued_at, not_after).min(not_after.minus(MANUAL_WARNING_MIN))
+    let due_at = due_by_hand_at(issued_at, not_after);
+    if not_after <= issued_at.plus(Lifetime::from_days(1)) {
+        return due_at;
+    }
+    due_at.min(not_after.minus(MANUAL_WARNING_MIN))
+}
+
+/// Returns true if a manually issued certificate is temporary access, which is meant to expire. A server's expiry is
+/// an outage, so a certificate with a DNS name or an address never is.
+pub fn is_temporary(has_sans: bool, issued_at: UnixTime, not_after: UnixTime) -> bool {
+    !has_sans && not_after <= issued_at.plus(crate::defaults::TEMPORARY_LIFETIME_MAX)
 }
 
 /// Returns the wait in seconds after `failures` consecutive failures.

@@ -32,3 +32,28 @@ impl ManagerMetrics {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "../../../client/src/view/alarms/every_kind.rs"]
+mod every_kind;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_alarm_has_a_series() {
+        for status in every_kind::statuses() {
+            let (metrics, alarms) = (ManagerMetrics::default(), certus_client::view::alarms::of(&status));
+            let (mut registry, mut text) = (prometheus_client::registry::Registry::default(), String::new());
+            metrics.register(&mut registry);
+            metrics.alarms(&alarms);
+            prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+            for alarm in alarms {
+                let (kind, severity) = (alarm.kind.name(), alarm.severity.name());
+                let line = format!("certus_manager_alarms{{alarm=\"{kind}\",severity=\"{severity}\"}} 1\n");
+                assert!(text.contains(&line), "{line}");
+            }
+        }
+    }
+}

@@ -135,6 +135,7 @@ mod tests {
             review_fault: None,
             health: None,
             refuses_operator: false,
+            metrics: None,
             understands: Features::of_names(names),
         };
         let now = UnixTime::from_secs(1_800_000_000);

@@ -63,6 +63,8 @@ pub struct Present {
     pub(crate) understands: Features,
     /// True if it refuses the operator that the poll asked about.
     pub refuses_operator: bool,
+    /// Its port for metrics over mutual TLS.
+    pub metrics: Option<v1::MetricsPort>,
 }
 
 /// A manager that does not answer.
@@ -173,6 +175,7 @@ impl Managers {
                     review_fault,
                     health,
                     refuses_operator,
+                    metrics,
                 }) => {
                     let understands = Features::of_names(&understands);
                     poll.present.push(Present {
@@ -186,6 +189,7 @@ impl Managers {
                         health,
                         understands,
                         refuses_operator,
+                        metrics,
                     });
                     contacts.extend(heard);
                 }

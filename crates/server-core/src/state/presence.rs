@@ -305,6 +305,11 @@ impl Presence {
         self.lock().update(node, stream, |presence| presence.dependents = Some(report));
     }
 
+    /// Records the port at which a node serves its metrics.
+    pub fn metrics_reported(&self, node: &SpiffeId, stream: u64, port: v1::MetricsPort) {
+        self.lock().update(node, stream, |presence| presence.metrics = Some(port));
+    }
+
     /// Records a node's report of its gaps, if there is one.
     pub fn gaps_reported(&self, node: &SpiffeId, stream: u64, gaps: Option<v1::Gaps>) {
         let Some(mut gaps) = gaps else { return };

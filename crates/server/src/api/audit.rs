@@ -43,27 +43,39 @@ impl Cluster {
     }
 }
 
-/// Converts audit records. A record that has only a member number or an issuer's key gets the manager's name.
+/// Converts audit records.
 pub(crate) fn entries(view: &dyn View, records: Vec<AuditRecord>) -> Result<Vec<v1::AuditEntry>, StoreError> {
-    let manager_of = |record: &AuditRecord| {
-        Ok(match &record.event {
-            Event::IssuersDistrusted { member } => {
-                let managers = certus_ca::all_managers(view)?;
-                managers.into_iter().find(|manager| manager.member == *member).map(|manager| manager.node)
-            }
-            Event::LifeCycle(LifeCycleEvent::IssuerEnded { issuer, .. }) => {
-                let issuers = certus_ca::all_issuers(view, record.at)?;
-                issuers.into_iter().find(|one| one.key_hash == *issuer).and_then(|one| one.manager)
-            }
-            _ => None,
-        })
-    };
-    records.iter().map(|record| Ok(entry(record, manager_of(record)?))).collect()
+    records.iter().map(|record| Ok(entry(record, subject_of(view, record)?))).collect()
 }
 
-fn entry(record: &AuditRecord, manager: Option<SpiffeId>) -> v1::AuditEntry {
+/// Looks up the subject of a record that has only a member number, an issuer's key or a serial.
+fn subject_of(view: &dyn View, record: &AuditRecord) -> Result<life_cycle::Facts, StoreError> {
+    let (node, names) = match &record.event {
+        Event::IssuersDistrusted { member } => {
+            let manager =
+                certus_ca::all_managers(view)?.into_iter().find(|manager| manager.member == *member);
+            (manager.map(|manager| manager.node), Vec::new())
+        }
+        Event::LifeCycle(LifeCycleEvent::IssuerEnded { issuer, .. }) => {
+            let found =
+                certus_ca::all_issuers(view, record.at)?.into_iter().find(|one| one.key_hash == *issuer);
+            (found.and_then(|one| one.manager), Vec::new())
+        }
+        Event::CertRevoked { cert, .. }
+        | Event::Service(ServiceEvent::CertRevoked { cert, .. } | ServiceEvent::RenewalRequested { cert }) => {
+            match certus_ca::service_cert(view, cert)? {
+                Some(record) => record.owner(),
+                None => (certus_ca::cert(view, cert)?.map(|record| record.node), Vec::new()),
+            }
+        }
+        _ => (None, Vec::new()),
+    };
+    Ok(life_cycle::owner(&node, &names))
+}
+
+fn entry(record: &AuditRecord, subject: life_cycle::Facts) -> v1::AuditEntry {
     let (event, facts) = describe(&record.event);
-    let facts = manager.map(|manager| ("node", manager.to_string())).into_iter().chain(facts);
+    let facts = subject.into_iter().chain(facts);
     let fact = |(label, value): (&str, String)| v1::Fact { label: label.to_owned(), value };
     v1::AuditEntry {
         number: record.number,
@@ -281,4 +293,20 @@ fn describe_service(event: &ServiceEvent) -> (&'static str, Vec<(&'static str, S
 
 fn epochs(from: &certus_pki::Epoch, to: &certus_pki::Epoch) -> (&'static str, String) {
     ("epoch", format!("{from} to {to}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn the_filter_offers_exactly_the_events_that_are_written() {
+        let source = [include_str!("audit.rs"), include_str!("audit/life_cycle.rs")];
+        let product = source.map(|file| file.split("#[cfg(test)]").next().unwrap());
+        let literals = product.iter().flat_map(|file| file.split('"').skip(1).step_by(2));
+        let labels = ["unchanged_since", "service_account", "all_user_names"];
+        let events =
+            BTreeSet::from_iter(literals.filter(|text| text.contains('_') && !labels.contains(text)));
+        assert_eq!(Vec::from_iter(events), certus_client::view::audit::EVENTS);
+    }
 }

@@ -40,6 +40,8 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Node/Certify", Requirement::Member),
     // Only what managers have sealed counts.
     ("/certus.v1.Node/ReturnJournal", Requirement::Certificate),
+    // The answer has only the nodes that name the caller.
+    ("/certus.v1.Node/MetricsTargets", Requirement::Member),
     ("/certus.v1.Cluster/Status", Requirement::Grant(Grant::Read)),
     // Roots are public, and every member has them.
     ("/certus.v1.Cluster/Bundle", Requirement::Member),

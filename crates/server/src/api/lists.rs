@@ -65,7 +65,10 @@ impl Cluster {
                 .collect();
             return Ok(v1::CertList { adopted, next: cursor(page.next), ..v1::CertList::default() });
         }
-        let node = request.node.as_deref().map(|name| self.find_node(name)).transpose()?;
+        let find = |name: &str| {
+            self.find_node(name).or_else(|why| self.find_node(&name.to_lowercase()).or(Err(why)))
+        };
+        let node = request.node.as_deref().map(find).transpose()?;
         let issuers = match &request.issuer {
             None => None,
             Some(text) => {

@@ -104,6 +104,13 @@ impl v1::node_server::Node for Node {
         certified.map(Response::new).map_err(refuse)
     }
 
+    async fn metrics_targets(
+        &self,
+        request: Request<v1::MetricsTargetsRequest>,
+    ) -> Result<Response<v1::MetricsTargetList>, Status> {
+        Ok(Response::new(self.context.metrics_targets.list(&self.context.view, &caller_of(&request)?).await?))
+    }
+
     async fn return_journal(
         &self,
         request: Request<v1::ReturnJournalRequest>,
@@ -157,6 +164,10 @@ impl v1::node_server::Node for Node {
             former::end_in_background(context.clone(), node.clone(), peer.peer.cert);
         }
         context.presence.gaps_reported(&node, stream, first.gaps);
+        let reachable = |port| context.metrics_targets.reachable(port, address.map(|address| address.ip()));
+        if let Some(port) = first.metrics.and_then(reachable) {
+            context.presence.metrics_reported(&node, stream, port);
+        }
         let from = address.map(tracing::field::display);
         info!(%node, enforces = %node_epoch, from, "watch started");
         context.older_data.compare_epoch(&node, node_epoch);

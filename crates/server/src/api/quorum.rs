@@ -186,6 +186,7 @@ impl v1::quorum_server::Quorum for Quorum {
             understands: certus_pki::Features::own_names(),
             health: try_health.then(|| trials::run(context).to_wire()),
             refuses_operator,
+            metrics: context.metrics_targets.own(),
         }))
     }
 

@@ -230,6 +230,7 @@ pub(super) fn certs(
             _ => None,
         },
         revoked: request.revoked,
+        unrevoked: request.unrevoked,
         expiring_before: request.expiring_before.map(UnixTime::from_secs),
         expiring_after: request.expiring_after.map(UnixTime::from_secs).max((!request.all).then_some(now)),
         prefix: request.id_prefix,

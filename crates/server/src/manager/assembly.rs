@@ -72,6 +72,7 @@ impl Handles {
         known_addresses: Vec<String>,
     ) -> ManagerContext {
         let Handles { identity, dir, files, publisher, node_metrics, metrics } = self;
+        let metrics_targets = crate::metrics_targets::MetricsTargets::new(&address);
         let removed = CancellationToken::new();
         let renewal_requested = Arc::new(Notify::new());
         let root_back = Arc::new(Notify::new());
@@ -190,6 +191,7 @@ impl Handles {
             has_new_issuers: (!has_signed).into(),
             reports: Reports::new(directory.clone()),
             directory,
+            metrics_targets,
             fan_out: FanOut::default(),
             pacer: Pacer::default(),
             webhook: Webhook::new(

@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use certus_ca::ManagerRecord;
+use certus_ca::{LifeCycleCommand, ManagerRecord};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{UnixTime, error_code};
+use certus_pki::{Feature, UnixTime, error_code};
 use certus_server_core::issuing::error::MaintenanceError;
 use certus_server_core::keys::ManagerDir;
 use certus_server_core::keys::cluster_keys::{Receiver, TransferError};
@@ -17,6 +17,7 @@ use certus_server_core::keys::sealing::{Purpose, SealingKey};
 use certus_server_core::keys::signing_root::{SigningRoot, active_root};
 use certus_server_core::state::group::Managers;
 use certus_server_core::state::poll::ManagerPoll;
+use certus_server_core::state::replicated_state::StateError;
 use certus_wire::v1;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -83,8 +84,34 @@ impl RootDataKey {
             if let Err(failed) = self.delete_if_offline().await {
                 error!(explanation = %failed.explain(), "the key that decrypts the root key is still on this disk");
             }
+            if let Err(failed) = self.record_deletion().await {
+                tracing::debug!(explanation = %failed.explain(), "the deletion of the root data key is not recorded yet");
+            }
             tokio::time::sleep(CHECK_EVERY).await;
         }
+    }
+
+    /// Records in the log that this disk has no copy, so that the others still know it after this manager is lost.
+    async fn record_deletion(&self) -> Result<(), StateError> {
+        let (own, state) = (&self.managers.own, &self.managers.state);
+        let is_due = |view: &certus_raft::storage::StateView| {
+            Ok(certus_ca::uses(view, Feature::SafeDefaults)? && !certus_ca::has_deleted_root_key(view, own)?)
+        };
+        if self.dir.has_root_data_key() || !state.replica.has_leader() || !state.read(is_due)? {
+            return Ok(());
+        }
+        // Held until the commit, so that this manager gets no new copy in between.
+        let Ok(_not_changing) = self.changing.try_lock() else { return Ok(()) };
+        let root = state.read(|view| active_root(view))?;
+        let Some(root) = root.filter(|root| root.is_offline() && !self.dir.has_root_data_key()) else {
+            return Ok(());
+        };
+        let command = LifeCycleCommand::ConfirmKeyDeletion { root: root.key_hash, by: own.clone() }.into();
+        // A refused command would be audited, once a second.
+        if state.read(|view| Ok(certus_ca::decide(view, state.now(), &command)?.reply.is_ok()))? {
+            state.propose(&command).await?;
+        }
+        Ok(())
     }
 
     /// Deletes the copy on this disk if the root is recorded as offline.
@@ -235,15 +262,17 @@ impl RootDataKey {
         matches!(checked, Ok(Ok(()))).then(|| self.dir.has_root_data_key())
     }
 
-    /// Returns the managers that did not confirm in this poll that they deleted their copies. Confirmations
-    /// are not recorded, so an unreachable manager is always among them.
+    /// Returns the managers that may still have a copy: by their answers in this poll, or for the others by the log.
     pub(crate) fn unconfirmed(&self, poll: &ManagerPoll) -> Vec<v1::Unconfirmed> {
         let own = self.dir.has_root_data_key().then(|| self.managers.own.clone());
         let others = poll.present.iter().filter(|present| present.opens_root != Some(false));
         let present = own.into_iter().chain(others.map(|present| present.node.clone()));
         let present =
             present.map(|node| v1::Unconfirmed { node: node.to_string(), answers: true, heard: None });
-        let away = poll.away.iter().map(|away| v1::Unconfirmed {
+        let has_deleted = |node| {
+            self.managers.state.read(|view| certus_ca::has_deleted_root_key(view, node)).unwrap_or(false)
+        };
+        let away = poll.away.iter().filter(|away| !has_deleted(&away.node)).map(|away| v1::Unconfirmed {
             node: away.node.to_string(),
             answers: false,
             heard: away.last_contact.map(UnixTime::secs),

@@ -116,12 +116,42 @@ impl Observations {
 }
 
 #[cfg(test)]
+#[path = "../../../client/src/view/alarms/every_kind.rs"]
+mod every_kind;
+
+#[cfg(test)]
 mod tests {
     use certus_client::view::alarms;
 
     use super::*;
 
     const START: i64 = 1_000_000;
+
+    #[test]
+    fn every_alarm_is_sent_with_its_own_words() {
+        for status in every_kind::statuses() {
+            let (alarms, mut chat) = (alarms::of(&status), Chat::default());
+            for secs in [0, 600] {
+                let sender = Sender {
+                    own: &"spiffe://prod/manager/m1".parse().unwrap(),
+                    now: UnixTime::from_secs(status.now + secs),
+                };
+                chat.0.update(&mut chat.1, &alarms, &Endings::new(), &sender);
+            }
+            let bodies = chat.1.waiting.iter().map(|message| serde_json::from_str(&message.body).unwrap());
+            let bodies: Vec<serde_json::Value> = bodies.collect();
+            // A webhook that fails cannot say so.
+            for Alarm { kind, diagnostic: why, .. } in
+                alarms.iter().filter(|alarm| alarm.kind != Kind::WebhookFails)
+            {
+                let body = bodies
+                    .iter()
+                    .find(|body| body["alarm"] == kind.name())
+                    .unwrap_or_else(|| panic!("{kind:?}"));
+                assert_eq!([&body["message"], &body["hint"]], [&why.message, why.hint.as_ref().unwrap()]);
+            }
+        }
+    }
 
     #[derive(Default)]
     struct Chat(Observations, v1::WebhookOutbox);

@@ -6,7 +6,7 @@ use super::{
     REVOKED_SERVICE_KEYS, SERVICE_CERTS, ServiceCert, ServiceHolder, is_revoked_service_key, revoke_cert,
     revoke_stolen_keys, service_cert, service_certs_meant_by, stolen_accounts,
 };
-use crate::audit::{Event, ServiceEvent};
+use crate::audit::ServiceEvent;
 use crate::decision::{self, Abort, ChangeSet, Refusal, Reply, ServiceReply};
 use crate::journal::{self, Receipt};
 
@@ -39,7 +39,9 @@ pub(crate) fn revoke_by_operator(
     by: &SpiffeId,
 ) -> Result<Option<Reply>, Abort> {
     let is_meant = |receipt: &Receipt| receipt.cert == *cert && !receipt.origin.is_own();
-    if let Some(record) = service_cert(change_set.view, cert)? {
+    let record = service_cert(change_set.view, cert)?;
+    let (node, names) = record.as_ref().map(ServiceCert::owner).unwrap_or_default();
+    if let Some(record) = record {
         let is_theft = reason == Reason::KeyCompromise && change_set.has_safe_defaults()?;
         // The key and the account may still be in use although this certificate was revoked for another reason.
         let has_account = matches!(record.holder, ServiceHolder::Account { .. });
@@ -56,7 +58,7 @@ pub(crate) fn revoke_by_operator(
     } else if journal::revoke_by_receipt(change_set, None, reason, is_meant)?.is_empty() {
         return Ok(None);
     }
-    change_set.audit_by(by, Event::CertRevoked { cert: *cert, reason });
+    change_set.audit_revocation(by, (*cert, reason), node, names)?;
     let revision = change_set.next_epoch().revision;
     Ok(Some(Reply::Service(ServiceReply::Revoked { cert: *cert, revision })))
 }
@@ -73,7 +75,8 @@ pub fn revoke_named(
     let (certs, keys): (Vec<_>, Vec<_>) = records.iter().map(|record| (record.cert, record.key_hash)).unzip();
     for record in &records {
         revoke_cert(change_set, record.clone(), reason);
-        change_set.audit_by(by, Event::CertRevoked { cert: record.cert, reason });
+        let (node, names) = record.owner();
+        change_set.audit_revocation(by, (record.cert, reason), node, names)?;
     }
     revoke_stolen_keys(change_set, &keys, reason, &certs)?;
     if reason == Reason::KeyCompromise {

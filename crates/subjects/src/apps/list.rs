@@ -21,15 +21,17 @@ pub struct ServiceCertFilter {
     pub held_by: Option<HeldBy>,
     /// Only revoked certificates.
     pub revoked: bool,
+    /// Only certificates that are not revoked.
+    pub unrevoked: bool,
     /// Only certificates that expire before this time.
     pub expiring_before: Option<UnixTime>,
     /// Only certificates that expire at this time or later.
     pub expiring_after: Option<UnixTime>,
-    /// Only certificates with a name that has this prefix.
+    /// Only certificates with a name that has this prefix, ignoring case.
     pub prefix: String,
 }
 
-/// Who renews a certificate.
+/// The kind of party that is responsible for renewing a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeldBy {
     /// An ACME client, a kubelet or a manager.
@@ -57,7 +59,8 @@ impl ServiceCertFilter {
         self.live_at.is_none_or(|at| cert.is_live(at))
             && self.held_by.is_none_or(|kind| kind == HeldBy::of(&cert.holder))
             && (!self.revoked || cert.revoked.is_some())
-            && cert.all_names().any(|name| name.starts_with(&self.prefix))
+            && (!self.unrevoked || cert.revoked.is_none())
+            && cert.all_names().any(|name| name.to_lowercase().starts_with(&self.prefix.to_lowercase()))
     }
 }
 
@@ -100,7 +103,8 @@ pub fn service_certs(
 /// lacks some that the filter selects, or has so many that a page fills quickly without it.
 fn with_prefix(view: &dyn View, filter: &ServiceCertFilter) -> Result<Option<Vec<Span<()>>>, StoreError> {
     let prefix = &filter.prefix;
-    if prefix.is_empty() || !prefix.is_ascii() || filter.live_at.is_none() || !INDEXED.exists(view)? {
+    let may_be_revoked = filter.live_at.is_none() && !filter.unrevoked;
+    if prefix.is_empty() || !prefix.is_ascii() || may_be_revoked || !INDEXED.exists(view)? {
         return Ok(None);
     }
     let rows = SERVICE_CERTS_BY_NAME.under(prefix.to_lowercase()).scan(view, None, ROWS_READ_MAX)?;

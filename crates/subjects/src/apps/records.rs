@@ -315,10 +315,17 @@ impl ServiceCert {
         self.names.iter().map(San::to_string).chain(own).chain(emails)
     }
 
+    /// Returns true if the certificate was issued manually as temporary access, so that nobody is to renew it.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self.holder, ServiceHolder::Manual { .. })
+            && certus_pki::renewal::is_temporary(!self.names.is_empty(), self.issued_at, self.not_after)
+    }
+
     /// Returns the time from which the renewal is overdue. A manually issued certificate does not use the stored `renew_by`,
     /// which is before the issuance if the lifetime is short.
     pub fn due_at(&self) -> UnixTime {
         match self.holder {
+            _ if self.is_temporary() => self.not_after,
             ServiceHolder::Manual { .. } => {
                 certus_pki::renewal::due_by_hand_at(self.issued_at, self.not_after)
             }
@@ -330,11 +337,17 @@ impl ServiceCert {
     /// another formula needs a migration.
     pub fn warns_at(&self) -> UnixTime {
         match self.holder {
+            _ if self.is_temporary() => self.not_after,
             ServiceHolder::Manual { .. } => {
                 certus_pki::renewal::warning_by_hand_at(self.issued_at, self.not_after)
             }
             _ => self.renew_by,
         }
+    }
+
+    /// Returns what the audit log says of its owner: the worker that keeps it, if any, and its names.
+    pub fn owner(&self) -> (Option<SpiffeId>, Vec<String>) {
+        (self.holder.parent().cloned(), self.all_names().collect())
     }
 
     /// Returns the first of the certificate's names.

@@ -1,7 +1,7 @@
 //! The events that need the feature `life-cycle`, or a later one.
 
 use certus_pki::{
-    Grant, KeyType, Lifetime, NodeId, Reason, Role, San, Serial, Sha256, SpiffeId, TokenId, UnixTime,
+    CertId, Grant, KeyType, Lifetime, NodeId, Reason, Role, San, Serial, Sha256, SpiffeId, TokenId, UnixTime,
 };
 
 use crate::apps::AccountId;
@@ -150,6 +150,20 @@ pub enum LifeCycleEvent {
         /// The distrusted issuers.
         issuers: Vec<Sha256>,
     } = 32,
+    /// One certificate was revoked. [`Event::CertRevoked`](super::Event::CertRevoked) has no field for its owner, whose
+    /// record leaves the database long before the audit log is last read.
+    CertRevoked {
+        cert: CertId,
+        reason: Reason,
+        /// The node that has the certificate, or that keeps it for an application.
+        node: Option<SpiffeId>,
+        /// The names of an application's certificate.
+        names: Vec<String>,
+    } = 122,
+    /// A manager has deleted its copy of the key that decrypts the offline root's key.
+    RootKeyDeleted = 123,
+    /// The command of the previous record has revoked these nodes, and that record does not name them.
+    NodesRevoked { nodes: Vec<SpiffeId> } = 124,
     /// A backup was made.
     BackupMade = 33,
     /// A call was refused before it became a command.

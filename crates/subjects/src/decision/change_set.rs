@@ -154,6 +154,22 @@ impl<'a> ChangeSet<'a> {
         self.audit(Some(by.clone()), event, None);
     }
 
+    /// Adds the audit record of one revoked certificate, with its owner.
+    pub fn audit_revocation(
+        &mut self,
+        by: &SpiffeId,
+        (cert, reason): (certus_pki::CertId, certus_pki::Reason),
+        node: Option<SpiffeId>,
+        names: Vec<String>,
+    ) -> Result<(), StoreError> {
+        let event = match self.has_safe_defaults()? {
+            true => Event::LifeCycle(crate::audit::LifeCycleEvent::CertRevoked { cert, reason, node, names }),
+            false => Event::CertRevoked { cert, reason },
+        };
+        self.audit_by(by, event);
+        Ok(())
+    }
+
     /// Adds an audit record. Most commands have one. The end of a block and the hand-over of an id have their own.
     pub fn audit(&mut self, by: Option<SpiffeId>, event: Event, refused: Option<ErrorCode>) {
         let number = self.audit.count + 1;

@@ -137,7 +137,7 @@ fn revoke_cert(
     }
     let certs = vec![change_set.revoke(&record, reason)];
     apps::revoke_stolen_keys(change_set, &[record.key_hash], reason, &[])?;
-    change_set.audit_by(by, Event::CertRevoked { cert: *cert, reason });
+    change_set.audit_revocation(by, (*cert, reason), Some(record.node.clone()), Vec::new())?;
     Ok(Reply::Revoked { node: record.node, certs, revision: change_set.next_revision() })
 }
 

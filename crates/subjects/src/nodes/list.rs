@@ -1,6 +1,8 @@
 //! Paged lists of nodes and certificates. A filter without an index reads a limited number of rows for each page, so a page
 //! with a cursor may be short or even empty.
 
+use std::collections::BTreeSet;
+
 use certus_pki::{NodeId, Role, Serial, SerialPart, Sha256, SpiffeId, UnixTime};
 
 use super::{
@@ -17,7 +19,7 @@ use crate::tables::{Cursor, Nul, Page, Rows, Slash, Span, deadline_and_node, dec
 pub struct NodeFilter {
     /// Only nodes of this role.
     pub role: Option<Role>,
-    /// Only nodes whose id has this prefix.
+    /// Only nodes whose id has this prefix, ignoring case.
     pub id_prefix: Option<String>,
     /// Only active nodes.
     pub active: bool,
@@ -35,7 +37,7 @@ pub struct CertFilter {
     pub node: Option<SpiffeId>,
     /// Only certificates of nodes of this role.
     pub role: Option<Role>,
-    /// Only certificates of nodes whose id has this prefix.
+    /// Only certificates of nodes whose id has this prefix, ignoring case.
     pub id_prefix: Option<String>,
     /// Only certificates of these issuers.
     pub issuers: Option<Vec<Sha256>>,
@@ -113,7 +115,9 @@ impl CertFilter {
 
 fn matches_name(role: Option<Role>, prefix: Option<&str>, node: &SpiffeId) -> bool {
     role.is_none_or(|role| node.role == role)
-        && prefix.is_none_or(|prefix| node.id.as_str().starts_with(prefix))
+        && prefix.is_none_or(|prefix| {
+            node.id.as_str().get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
+        })
 }
 
 /// Lists nodes by role and id.
@@ -123,7 +127,7 @@ pub fn list_nodes(
     after: Option<&Cursor>,
     limit: usize,
 ) -> Result<Page<NodeRecord>, StoreError> {
-    let ranges = spans_of_nodes(NODES, filter.role, filter.id_prefix.as_deref());
+    let ranges = spans_of_nodes(view, NODES, filter.role, filter.id_prefix.as_deref())?;
     page(view, &ranges, after, limit, |_, value| {
         let record: NodeRecord = decode(Table::Nodes, value)?;
         let is_active = record.state == NodeState::Active;
@@ -163,10 +167,10 @@ pub fn list_certs(
     let (role, prefix) = (filter.role, filter.id_prefix.as_deref());
     if filter.uses_node_index() && filter.newest && !filter.has_all_valid() {
         // One row for each node, regardless of its number of certificates.
-        let spans = filter
-            .node
-            .as_ref()
-            .map_or_else(|| spans_of_nodes(NODES, role, prefix), |node| vec![NODES.at(node).span()]);
+        let spans = match &filter.node {
+            Some(node) => vec![NODES.at(node).span()],
+            None => spans_of_nodes(view, NODES, role, prefix)?,
+        };
         return page(view, &spans, after, limit, |_, value| {
             let node: NodeRecord = decode(Table::Nodes, value)?;
             let record = CERTS.at(node.newest).required(view)?;
@@ -200,7 +204,7 @@ pub fn list_certs(
             CERTS_BY_EXPIRY.span().between(filter.live_at.max(filter.expiring_after), filter.expiring_before),
         ],
         Some(node) => vec![CERTS_BY_NODE.under(Nul(node))],
-        None => spans_of_nodes(CERTS_BY_NODE, role, prefix),
+        None => spans_of_nodes(view, CERTS_BY_NODE, role, prefix)?,
     };
     let mut found = page(view, &spans, after, limit, |row, _| {
         let record = CERTS.at(row.cert()?).required(view)?;
@@ -291,11 +295,30 @@ pub fn due<T>(
     Ok(selected)
 }
 
-/// Returns the rows of the nodes with this role and id prefix. The keys of `rows` begin with a node.
-fn spans_of_nodes<K, V>(rows: Rows<K, V>, role: Option<Role>, prefix: Option<&str>) -> Vec<Span<V>> {
-    let roles = Role::ALL.into_iter().filter(|candidate| role.is_none_or(|role| role == *candidate));
-    let mut spans =
-        Vec::from_iter(roles.map(|role| rows.under((Slash(role.as_str()), prefix.unwrap_or_default()))));
+/// Returns the rows of the nodes with this role and id prefix, ignoring case. The keys of `rows` begin with a node.
+fn spans_of_nodes<K, V>(
+    view: &dyn View,
+    rows: Rows<K, V>,
+    role: Option<Role>,
+    prefix: Option<&str>,
+) -> Result<Vec<Span<V>>, StoreError> {
+    let mut spans = Vec::new();
+    for role in Role::ALL.into_iter().filter(|candidate| role.is_none_or(|role| role == *candidate)) {
+        let under = |start: &str| rows.under((Slash(role.as_str()), start));
+        // Keys keep their case. Extending only the spellings that exist avoids both a scan and 2^n lookups.
+        let mut spellings = vec![String::new()];
+        for letter in prefix.unwrap_or_default().chars() {
+            let cases = BTreeSet::from([letter.to_ascii_lowercase(), letter.to_ascii_uppercase()]);
+            for start in std::mem::take(&mut spellings) {
+                for longer in cases.iter().map(|case| format!("{start}{case}")) {
+                    if !under(&longer).scan(view, None, 1)?.is_empty() {
+                        spellings.push(longer);
+                    }
+                }
+            }
+        }
+        spans.extend(spellings.iter().map(|start| under(start)));
+    }
     spans.sort_by(|first, second| first.from.cmp(&second.from));
-    spans
+    Ok(spans)
 }

@@ -141,8 +141,9 @@ pub(crate) fn revoke_adopted_cert(
         return Err(Refusal::AlreadyRevoked { what, since, reason }.into());
     }
     change_set.revoke_now(*cert, record.not_after, reason);
+    let names = vec![record.name.clone()];
     change_set.put(ADOPTED_CERTS.at(cert), &AdoptedCert { revoked: Some((change_set.at, reason)), ..record });
-    change_set.audit_by(by, Event::CertRevoked { cert: *cert, reason });
+    change_set.audit_revocation(by, (*cert, reason), None, names)?;
     Ok(Some(Reply::AdoptedCertRevoked { cert: *cert, revision: change_set.next_revision() }))
 }
 

@@ -4,12 +4,13 @@
 
 use certus_pki::{Certificate, Sha256, SpiffeId};
 
-use super::{ROOTS, RootRecord, root_rotation, set_data_key};
+use super::{ROOT_KEY_DELETED, ROOTS, RootRecord, root_rotation, set_data_key};
 use crate::audit::Event;
 use crate::cluster::replay;
 use crate::decision::{Abort, ChangeSet, Refusal, Reply};
 use crate::issuers::{self, IssuerPurpose, IssuerState, IssuerView};
 use crate::limits::ROOT_KEY_SEALED_MAX;
+use crate::store::{StoreError, View};
 
 pub fn take_offline(change_set: &mut ChangeSet<'_>, root: &Sha256, by: &SpiffeId) -> Result<Reply, Abort> {
     change_set.require_active(by)?;
@@ -30,6 +31,7 @@ pub fn take_offline(change_set: &mut ChangeSet<'_>, root: &Sha256, by: &SpiffeId
     }
     put(change_set, RootRecord { key_sealed: Vec::new(), ..record });
     issuers::unshare_keys_for_nodes(change_set)?;
+    forget_key_deletions(change_set)?;
     change_set.audit_by(by, Event::RootTakenOffline { root: *root });
     Ok(Reply::RootTakenOffline { root: *root })
 }
@@ -82,8 +84,29 @@ pub fn bring_online(
     }
     put(change_set, RootRecord { key_sealed: key_sealed.to_vec(), ..record });
     set_data_key(change_set, root)?;
+    forget_key_deletions(change_set)?;
     change_set.audit_by(by, Event::RootBroughtOnline { root: *root });
     Ok(Reply::RootBroughtOnline { root: *root })
+}
+
+/// Records that the manager `by` has deleted its copy of the key that decrypts the key of `root`.
+pub fn note_key_deletion(change_set: &mut ChangeSet<'_>, root: &Sha256, by: &SpiffeId) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    if !active_root(change_set, root)?.is_offline() {
+        return Err(Refusal::RootOnline { root: *root }.into());
+    }
+    change_set.mark(ROOT_KEY_DELETED.at(by));
+    Ok(())
+}
+
+/// Returns true if `manager` has recorded that it deleted its copy of the root's data key.
+pub fn has_deleted_root_key(view: &dyn View, manager: &SpiffeId) -> Result<bool, StoreError> {
+    ROOT_KEY_DELETED.at(manager).exists(view)
+}
+
+/// Deletes these records. Called whenever managers can get a data key again.
+pub(super) fn forget_key_deletions(change_set: &mut ChangeSet<'_>) -> Result<(), StoreError> {
+    change_set.delete_all(ROOT_KEY_DELETED.span())
 }
 
 fn active_root(change_set: &ChangeSet<'_>, root: &Sha256) -> Result<RootRecord, Abort> {

@@ -128,6 +128,7 @@ pub fn begin_rotation(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot) -> Re
     let not_after = root.not_after();
     let key_sealed = rotate.key_sealed.clone();
     put_root(change_set, &RootRecord { key_hash: signing, der, not_after, active: true, key_sealed });
+    super::forget_key_deletions(change_set)?;
     let tokens = match compromised {
         true if replay::has_life_cycle(&change_set.cluster) => contain_compromise(change_set)?,
         true => revoke_tokens(change_set, |pinned| *pinned != signing)?,

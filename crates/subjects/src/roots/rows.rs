@@ -18,6 +18,8 @@ rows! {
     HELD_ROOTS[Sha256]: () = "held root/";
     /// By worker: the newest root that its applications trust.
     FOLLOWED_ROOTS[SpiffeId]: ChainRoot = "followed root/";
+    /// The managers that have deleted their copy of the root's data key since a root was last online.
+    ROOT_KEY_DELETED[SpiffeId]: () = "root key deleted/";
     ROOT_PLACES[Sha256]: RootPlace = "root place/";
     ROOT_SIGNATURES: RootSignatures = "root signatures";
     /// The epoch in which an admin last removed all signatures.

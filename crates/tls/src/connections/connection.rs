@@ -159,6 +159,38 @@ impl Connection {
         }
     }
 
+    /// Returns a copy that policies judge alike. It holds neither our key nor the wakers of tasks.
+    pub(crate) fn without_resources(&self) -> Connection {
+        let chain = self.newest_peer().map(|(_, chain)| chain).unwrap_or_default();
+        let new = NewConnection {
+            name: self.name.clone(),
+            peer: self.newest_identity(),
+            chain,
+            own: None,
+            policy_exempt: self.policy_exempt,
+            plaintext: self.plaintext,
+            plaintext_until: self.without_tls.then(|| self.deadline()),
+            bearer: self.bearer.clone(),
+            epoch: self.epoch,
+            purpose: self.purpose,
+            endpoint: self.endpoint,
+            resumed: self.resumed,
+            since: self.since,
+        };
+        let copy = Connection::new(self.id, new);
+        copy.replace_agent(*self.agent.lock());
+        copy.has_bare_stream.store(self.has_bare_stream.load(Ordering::Relaxed), Ordering::Relaxed);
+        copy
+    }
+
+    /// Returns the agent that an end-to-end session has authenticated.
+    pub(crate) fn agent(&self) -> Option<certus_pki::AgentId> {
+        match *self.agent.lock() {
+            AgentProof::Is(agent) => Some(agent),
+            AgentProof::Awaited | AgentProof::Absent => None,
+        }
+    }
+
     /// Returns why the connection was cut; `None` while it is open.
     pub(crate) fn cut_reason(&self) -> Option<&CutReason> {
         self.cut_reason.get()
@@ -322,15 +354,11 @@ impl Connection {
     }
 
     pub(crate) fn info(&self) -> ConnectionInfo {
-        let agent = match *self.agent.lock() {
-            AgentProof::Is(agent) => Some(agent),
-            AgentProof::Awaited | AgentProof::Absent => None,
-        };
         ConnectionInfo {
             id: self.id,
             name: self.name.clone(),
             peer: self.newest_identity(),
-            agent,
+            agent: self.agent(),
             plaintext: self.plaintext,
             purpose: self.purpose,
             resumed: self.resumed,

@@ -6,6 +6,7 @@
 
 mod actions;
 mod query;
+mod recent;
 mod registration;
 mod renewed_peers;
 mod untrusted;
@@ -95,6 +96,7 @@ struct Inner {
     kept_expired: BTreeSet<ConnectionId>,
     renewal_tracking: Option<RenewalTracking>,
     rules: BTreeMap<EndpointId, EndpointRules>,
+    recent: Option<recent::RecentCallers>,
 }
 
 impl Registry {

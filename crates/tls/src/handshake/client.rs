@@ -219,6 +219,13 @@ impl Client {
         self.authorizer.shadow(&earlier.authorizer)
     }
 
+    /// Returns the servers that this dialer has called recently and has no live connection with, each with the reason
+    /// for which `next` would reject it.
+    #[doc(hidden)]
+    pub fn shadow_recent(&self, next: &Client) -> Vec<(ConnectionInfo, Option<Rejection>)> {
+        self.authorizer.shadow_recent(&next.authorizer)
+    }
+
     /// Returns the rustls configuration for the current snapshot. It is rebuilt, with an empty session store,
     /// when the identity, the roots or the policy change: a resumed session would present the old certificate.
     pub(crate) fn config(&self) -> Result<(Arc<ClientConfig>, Option<Arc<Identity>>), HandshakeError> {

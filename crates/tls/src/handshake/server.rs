@@ -319,6 +319,13 @@ impl Server {
         self.authorizer.shadow(&earlier.authorizer)
     }
 
+    /// Returns the recent callers of this listener that have no live connection, each with the reason for which `next`
+    /// would reject it.
+    #[doc(hidden)]
+    pub fn shadow_recent(&self, next: &Server) -> Vec<(ConnectionInfo, Option<Rejection>)> {
+        self.authorizer.shadow_recent(&next.authorizer)
+    }
+
     /// Sets until when plaintext clients are accepted; there is no limit at first. Afterwards the lifecycle
     /// rule for policy changes applies to their connections, now or in the sweep after the date. Returns
     /// those that were cut now.

@@ -354,6 +354,16 @@ impl PeerAuthorizer {
         rejected.collect()
     }
 
+    /// Returns the recent peers that this endpoint accepts, each with the reason for which `next` would not.
+    pub(crate) fn shadow_recent(&self, next: &PeerAuthorizer) -> Vec<(ConnectionInfo, Option<Rejection>)> {
+        let (view, next_view) = (self.view(), next.view());
+        let recent = self.registry.recent_callers(self.now()).into_iter().map(|(connection, _)| connection);
+        let accepted = recent.filter(|one| {
+            one.name == self.name && one.purpose == self.purpose && self.preview(&view, one).is_ok()
+        });
+        accepted.map(|one| (one.info(), next.preview(&next_view, &one).err())).collect()
+    }
+
     fn preview(&self, view: &View, connection: &Connection) -> Result<(), Rejection> {
         let now = self.now();
         let until = self.plaintext_until();

@@ -42,6 +42,7 @@ impl LifeCycleCommand {
             LifeCycleCommand::SetTimeBack { .. } => Some(Feature::TimeCorrection),
             LifeCycleCommand::EndStep { .. } | LifeCycleCommand::DoubtRoot { .. } => Some(Feature::Checklist),
             LifeCycleCommand::ConfirmRenewal { .. }
+            | LifeCycleCommand::ConfirmKeyDeletion { .. }
             | LifeCycleCommand::Archive { .. }
             | LifeCycleCommand::ShareIssuerKey { .. }
             | LifeCycleCommand::DistrustIssuer { .. } => Some(Feature::SafeDefaults),
@@ -107,6 +108,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::SetTimeBack { by, .. }
             | LifeCycleCommand::EndStep { by, .. }
             | LifeCycleCommand::ConfirmRenewal { by, .. }
+            | LifeCycleCommand::ConfirmKeyDeletion { by, .. }
             | LifeCycleCommand::Archive { by, .. }
             | LifeCycleCommand::ShareIssuerKey { by, .. }
             | LifeCycleCommand::DistrustIssuer { by, .. }

@@ -142,6 +142,21 @@ fn the_encodings_have_not_changed() {
         ),
         event("key-shared", LifeCycleEvent::IssuerKeyShared { issuer: certus_pki::Sha256::of(b"issuer") }),
         checked("shared-key-row", &SharedKey { sealed: b"sealed".to_vec() }),
+        command(
+            "confirm-key-deletion",
+            LifeCycleCommand::ConfirmKeyDeletion { root: certus_pki::Sha256::of(b"root"), by: operator() },
+        ),
+        event("nodes-revoked", LifeCycleEvent::NodesRevoked { nodes: vec![worker("db-1")] }),
+        event("root-key-deleted", LifeCycleEvent::RootKeyDeleted),
+        event(
+            "cert-revoked",
+            LifeCycleEvent::CertRevoked {
+                cert: cert_record().cert,
+                reason: certus_pki::Reason::Superseded,
+                node: Some(worker("db-1")),
+                names: vec!["db.internal".to_owned()],
+            },
+        ),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "withdrawals.hex would now be:\n{today}");

@@ -6,7 +6,7 @@ use certus_cli::args::{CaSelection, CertificateUse};
 use certus_cli::context::Context;
 use certus_cli::files;
 use certus_cli::output::format;
-use certus_pki::renewal::warning_by_hand_at;
+use certus_pki::renewal::{is_temporary, warning_by_hand_at};
 use certus_pki::{AltName, Certificate, Diagnostic, Lifetime, Names, Reason, Subject, error_code, pem};
 use certus_wire::v1;
 
@@ -112,9 +112,14 @@ impl Signed {
         let from = if from == now.date() { "today".to_owned() } else { from };
         let roots = context.next_command("cluster bundle --output ca.crt");
         let key = made.iter().filter_map(|made| made.key_file.as_ref()).map(|key| format!("\n      {key}"));
+        let expiry = match is_temporary(!self.leaf.sans.is_empty(), now, self.leaf.not_after) {
+            true => "it is temporary: nothing renews it, and its expiry raises no alarm".to_owned(),
+            false => format!(
+                "it is not renewed automatically: `certus cluster status` warns of its expiry, starting {from}"
+            ),
+        };
         format!(
-            "{}{}\nnext  install the certificate; its peers need the roots: {roots}\n      it is not \
-             renewed automatically: `certus cluster status` warns of its expiry, starting {from}",
+            "{}{}\nnext  install the certificate; its peers need the roots: {roots}\n      {expiry}",
             created_text(made),
             key.collect::<String>()
         )

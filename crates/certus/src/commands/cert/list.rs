@@ -128,6 +128,7 @@ fn footer(list: &List, shown: u64, of_services: u64, rest: &ListEnd) -> String {
     let filtered = list.node.is_some()
         || list.role.is_some()
         || list.prefix.is_some()
+        || list.name.is_some()
         || list.issuer.is_some()
         || list.expiring.or(list.expiring_after).is_some()
         || list.after.is_some()

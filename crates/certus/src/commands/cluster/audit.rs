@@ -9,7 +9,7 @@ use certus_cli::output::format;
 use certus_cli::output::terminal::{Exit, Listing, output_failed, thousands};
 use certus_client::audit_chain::Chain;
 use certus_client::operator::{ManagerClient, PAGE};
-use certus_client::view::records::{about, concerns, refusal_code};
+use certus_client::view::audit::{about, concerns, refusal_code};
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
@@ -54,7 +54,7 @@ pub(crate) async fn run(context: &Context, audit: ClusterAudit) -> Result<Exit, 
     let is_wanted = |entry: &v1::AuditEntry| {
         (shows_features || entry.event != "feature_used")
             && audit.node.as_ref().is_none_or(|name| concerns(entry, name))
-            && audit.event.as_ref().is_none_or(|event| entry.event == event.replace([' ', '-'], "_"))
+            && audit.event.as_ref().is_none_or(|event| entry.event == *event)
             && (!audit.refused || entry.refused.is_some())
             && since.is_none_or(|since| entry.at >= since)
     };

@@ -177,7 +177,7 @@ fn report_text(report: &Report, created: &InitResult, advertise: Option<&str>) -
         created.root.short(),
         created.root_not_after.date(),
         report.manager,
-        report.address,
+        advertise.unwrap_or(&report.address),
         report.data_dir,
         report.operator,
         report.home,

@@ -1,20 +1,18 @@
 //! `certus cluster status`: shows the managers, the issuers and the health of the cluster.
 
+mod alarm_list;
 mod keys;
 mod no_majority;
 mod outstanding;
 mod programs;
 mod rotation;
 
-use std::cmp::Reverse;
-
 use certus_cli::context::{Context, login_url};
-use certus_cli::events::enforcement::{GAPS_SHOWN, GapData, away, details};
+use certus_cli::events::enforcement::GapData;
 use certus_cli::events::steps::{self, StepData};
 use certus_cli::output::format;
-use certus_cli::output::terminal::{Exit, count, shown_label};
-use certus_client::view::alarms::{self, Alarm, Kind, Severity, bare_ids, expiring_root};
-use certus_client::view::node_state::{NodeState, ahead, refusal, refusal_advice};
+use certus_cli::output::terminal::{Exit, count};
+use certus_client::view::alarms::{self, Kind, Severity, expiring_root};
 use certus_client::view::restore;
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_wire::v1;
@@ -25,6 +23,7 @@ use crate::commands::cluster::autolock::plaintext_managers;
 use crate::commands::cluster::company::{self, CompanyData};
 use crate::commands::cluster::policy::SettingsData;
 use crate::commands::cluster::policy::webhook::{self, WebhookData};
+use alarm_list::AlarmData;
 use outstanding::OutstandingData;
 use programs::FailingPrograms;
 use rotation::RotationData;
@@ -106,8 +105,8 @@ struct Report {
     faults: Vec<GapData>,
     /// The routes whose last call was refused or has failed.
     routes: Vec<GapData>,
-    /// The services that lack a replica.
-    services: Vec<GapData>,
+    /// All alarms, the worst first.
+    alarms: Vec<AlarmData>,
     /// The steps that an incident or a root rotation has left.
     steps: Vec<StepData>,
     /// True if there is no warning and no critical alarm.
@@ -166,9 +165,6 @@ struct Overdue {
     expires_at: Option<String>,
 }
 
-/// The most offline workers that are shown.
-const NAMED_MAX: usize = 20;
-
 pub(crate) async fn run(context: &Context) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;
     let status = match managers.status().await {
@@ -187,223 +183,79 @@ pub(crate) async fn run(context: &Context) -> Result<Exit, Diagnostic> {
     Ok(if status.undecided.is_some() || alarms::nobody_issues(&status) { Exit::Problems } else { Exit::Done })
 }
 
+/// Formats the alarms, and below them the facts that are no alarm.
 fn report_text(status: &v1::ClusterStatus) -> String {
-    let now = format::at(status.now);
-    let epoch = status.epoch.unwrap_or_default();
-    let mut lines = Vec::new();
-    let mut line = |label: &str, value: String| lines.push(format!("{label:<10} {value}"));
-    let (label, value) = verdict(status);
-    line(label, value);
+    let (now, alarms) = (format::at(status.now), alarms::of(status));
+    let mut lines = alarm_list::text(&alarms);
     let founded = format::at(status.founded_at);
-    line("cluster", format!("{}, created {} ({})", status.cluster, founded.relative_to(now), founded.date()));
-    if let Some(why) = &status.undecided {
-        line("alert", why.message.clone());
-        for fact in &why.facts {
-            line("", format!("{}: {}", shown_label(&fact.label), fact.value));
-        }
-        line("", why.hint.clone().unwrap_or_default());
-    }
-    let mut faults = of_kinds(status, &Kind::TRIALS);
-    // The fault of the issuers' token is also that of the trial to issue.
-    let mut of_tokens = of_kinds(status, &[Kind::TokenFails]);
-    of_tokens.retain(|own| faults.iter().all(|fault| fault.diagnostic.message != own.diagnostic.message));
-    faults.extend(of_tokens);
-    for alarm in &faults {
-        line("alert", alarm.diagnostic.message.clone());
-        details(&alarm.diagnostic).for_each(|detail| line("", detail));
-    }
-    for root in &status.roots {
-        line("root", authority(root, now));
-    }
-    if let Some(why) = expiring_root(status) {
-        line("alert", format!("{}: certus cluster root rotate", why.message));
-    }
-    for (label, value) in rotation::text(status, now) {
-        line(label, value);
-    }
-    for (label, value) in status.root_state.iter().flat_map(|root| &root.company).flat_map(company::text) {
-        line(label, value);
-    }
-    if let Some(adopted) = &status.adopted {
-        line("imported", format!("{}: certus cert list --adopted", authority(adopted, now)));
-    }
-    for value in keys::intermediates(status, now) {
-        line("CA", value);
-    }
-    for value in outstanding::retiring(status, now) {
-        line("retiring", value);
-    }
-    if let Some((kind, why)) = bare_ids(status) {
-        line(if kind == Kind::SubjectUnsafe { "alert" } else { "subject" }, why.message);
-        for (label, value) in why.facts {
-            line("", format!("{label}: {value}"));
-        }
-        line("", why.hint.unwrap_or_default());
-    }
-    for (label, value) in root_text(status, now) {
-        line(label, value);
-    }
-    for manager in &status.managers {
-        line("manager", format!("{manager}   {}", manager_text(status, manager, now)));
-    }
-    let connected = status.connected_count.max(status.connected.len() as u64);
-    line(
-        "nodes",
-        format!("{} in all, counting operators; {} connected", status.nodes, count(connected, "worker")),
-    );
-    if status.service_count > 0 {
-        line("services", format!("{}: certus service list", status.service_count));
-    }
-    let behind: Vec<String> = status
-        .connected
-        .iter()
-        .filter(|node| certus_wire::epoch(node.enforced.as_ref()) < certus_wire::epoch(Some(&epoch)))
-        .map(|node| format::short_node(&node.node))
-        .collect();
-    if !behind.is_empty() {
-        line("behind", format!("{}: the latest change is not enforced there yet", behind.join(", ")));
-    }
-    if let Some([nodes, remedy]) = ahead(&status.connected, epoch.generation) {
-        line("alert", nodes);
-        line("", remedy);
-    }
-    for (label, alarms) in [
-        ("expired", of_kinds(status, &[Kind::ServiceExpired])),
-        ("alert", of_kinds(status, &Kind::GAPS)),
-        ("service", of_kinds(status, &Kind::REPLICAS)),
-        ("route", of_kinds(status, &Kind::ROUTES)),
-    ] {
-        for alarm in alarms.iter().take(GAPS_SHOWN) {
-            line(label, alarm.diagnostic.message.clone());
-            details(&alarm.diagnostic).for_each(|detail| line("", detail));
-        }
-        if alarms.len() > GAPS_SHOWN {
-            line("", format!("and {} more; --json has them", alarms.len() - GAPS_SHOWN));
-        }
-    }
-    for manager in status.failing_routes.iter().flat_map(|list| &list.managers_missing) {
-        line(
-            "unknown",
-            format!(
-                "the connection failures of nodes that are connected to manager {}",
-                format::short_node(manager)
-            ),
-        );
-    }
-    for node in &status.overdue {
-        let id = format::short_node(&node.node);
-        let due = format::at(node.renew_by).relative_to(now);
-        match node.not_after.map(format::at).filter(|end| *end < now) {
-            Some(end) => {
-                let back = NodeState::Expired.advice(&node.node).unwrap_or_default();
-                line("expired", format!("{id}   its certificate expired {}: {back}", end.relative_to(now)));
-            }
-            None => line("overdue", format!("{id}   its renewal was due {due}: check its log")),
-        }
-    }
-    if status.overdue.iter().any(|node| node.not_after.is_some_and(|end| format::at(end) < now)) {
-        line("", "if nodes no longer exist: certus node remove --expired 1d".to_owned());
-    }
-    if !status.offline.is_empty() {
-        let named = status.offline.iter().take(NAMED_MAX).map(|offline| away(offline, now));
-        let more = status.offline.len().saturating_sub(NAMED_MAX);
-        let more =
-            if more > 0 { format!(" and {more} more: certus node list --offline") } else { String::new() };
-        line("offline", format!("{}{more}", named.collect::<Vec<_>>().join(", ")));
-    }
-    if let Some(text) = alarms::missed_rotation(status) {
-        line("alert", text);
-    }
-    for refused in &status.refused {
-        line("refused", format!("{}   {}", format::short_node(&refused.node), refusal(refused, now)));
-        line("", refusal_advice(refused).unwrap_or_default());
-    }
-    let are_services_late = !of_kinds(status, &[Kind::ServiceExpired, Kind::ServicesOverdue]).is_empty();
-    if status.overdue.is_empty() && !are_services_late && !alarms::nobody_issues(status) {
-        line("renewals", "none overdue".to_owned());
-    }
-    for (label, value) in status.outstanding.iter().flat_map(outstanding::text) {
-        line(label, value);
-    }
-    for (label, value) in programs::text(status, now) {
-        line(label, value);
-    }
-    if let Some(alert) = &status.older_data {
-        let hint = alert.hint.as_deref().unwrap_or_default();
-        line("alert", format!("{}: {hint}", alert.message));
-    }
-    for copied in &status.copied {
-        let node = format::short_node(&copied.node);
-        let from = copied.addresses.join(" and ");
-        line("copied", format!("{node}   used by two machines, {from}: stop the copy"));
-    }
-    match status.last_backup_at {
-        Some(0) => line("backup", "none yet: certus cluster backup FILE".to_owned()),
-        Some(at) => {
-            line("backup", format!("{} ({})", format::at(at).relative_to(now), format::at(at).date()))
-        }
-        None => {}
-    }
-    if let Some(set) = &status.webhook {
-        line("webhook", webhook::text(set, now));
-    }
-    if !status.unrecorded.is_empty() {
-        let certs = count(status.unrecorded.len() as u64, "certificate");
-        line(
-            "unknown",
-            format!(
-                "{certs} in use but not in the database: certus cert list --unknown, certus approve --restored"
-            ),
-        );
-    }
-    for why in status.unlisted.iter().map(restore::unlisted) {
-        line("alert", why.message);
-        line("", why.hint.unwrap_or_default());
-    }
-    if let Some(state) = &status.restore {
-        if state.is_drill {
-            line("drill", "this manager has no webhook, and serves no node of the real cluster".to_owned());
-        }
-        let alerts = restore::waits(state)
+    lines.push((
+        "cluster",
+        format!("{}, created {} ({})", status.cluster, founded.relative_to(now), founded.date()),
+    ));
+    lines.extend(status.roots.iter().map(|root| ("root", authority(root, now))));
+    lines.extend(rotation::text(status, now));
+    let company = status.root_state.as_ref().and_then(|root| root.company.clone());
+    lines.extend(
+        company
             .into_iter()
-            .chain(state.suspect_managers.iter().map(|node| restore::suspect_manager(node)))
-            .chain(state.roots.iter().map(restore::returned_root));
-        for (label, why) in alerts
-            .map(|why| ("alert", why))
-            .chain(restore::held_admins(state).filter(|_| !state.is_pending).map(|why| ("held", why)))
-            .chain(state.former.iter().map(|one| ("previous", restore::former(one))))
-        {
-            line(label, why.message);
-            line("", why.hint.unwrap_or_default());
-        }
+            .flat_map(|company| company::text(&v1::CompanySignature { alert: None, ..company })),
+    );
+    lines.extend(
+        status
+            .adopted
+            .iter()
+            .map(|ca| ("imported", format!("{}: certus cert list --adopted", authority(ca, now)))),
+    );
+    lines.extend(keys::intermediates(status, now).into_iter().map(|value| ("CA", value)));
+    lines.extend(outstanding::retiring(status, now).map(|value| ("retiring", value)));
+    lines.extend(root_text(status, now));
+    lines.extend(
+        status.managers.iter().map(|one| ("manager", format!("{one}   {}", manager_text(status, one, now)))),
+    );
+    let connected = count(status.connected_count.max(status.connected.len() as u64), "worker");
+    lines.push(("nodes", format!("{} in all, counting operators; {connected} connected", status.nodes)));
+    lines.extend(
+        (status.service_count > 0)
+            .then(|| ("services", format!("{}: certus service list", status.service_count))),
+    );
+    for manager in status.failing_routes.iter().flat_map(|list| &list.managers_missing) {
+        let manager = format::short_node(manager);
+        lines.push((
+            "unknown",
+            format!("the connection failures of nodes that are connected to manager {manager}"),
+        ));
     }
-    if status.kept > 0 {
-        let kept = count(status.kept.into(), "revocation");
-        let at_least = if status.kept as usize >= certus_wire::KEPT_AT_ONCE { "at least " } else { "" };
-        line(
-            "alert",
-            format!("nodes report {at_least}{kept} that the managers have lost: certus approve --restored"),
-        );
+    let has = |kind| alarms.iter().any(|alarm| alarm.kind == kind);
+    if status.overdue.is_empty()
+        && !has(Kind::ServiceExpired)
+        && !has(Kind::ServicesOverdue)
+        && !alarms::nobody_issues(status)
+    {
+        lines.push(("renewals", "none overdue".to_owned()));
     }
-    lines.join("\n")
+    lines.extend(outstanding::rotation_text(status).filter(|_| !has(Kind::RotationWaits)));
+    lines.extend(status.last_backup_at.map(|made| match made {
+        0 => ("backup", "none yet: certus cluster backup FILE".to_owned()),
+        made => ("backup", format!("{} ({})", format::at(made).relative_to(now), format::at(made).date())),
+    }));
+    lines.extend(status.webhook.iter().map(|set| ("webhook", webhook::text(set, now))));
+    lines.extend(status.restore.iter().flat_map(restore_text));
+    Vec::from_iter(lines.into_iter().map(|(label, value)| format!("{label:<10} {value}"))).join("\n")
 }
 
-/// Returns the first line: whether anything needs attention.
-fn verdict(status: &v1::ClusterStatus) -> (&'static str, String) {
-    let alarms = alarms::of(status);
-    let worst = alarms
-        .iter()
-        .filter(|alarm| alarm.severity > Severity::Notice)
-        .min_by_key(|alarm| Reverse(alarm.severity));
-    match (worst, certus_client::view::steps::of(status).len() as u64) {
-        (Some(alarm), _) => (alarm.severity.name(), alarm.diagnostic.message.clone()),
-        (None, 0) => ("healthy", "no warnings".to_owned()),
-        (None, tasks) => ("healthy", format!("no warnings, and {} below", count(tasks, "open task"))),
-    }
-}
-
-fn of_kinds(status: &v1::ClusterStatus, kinds: &[Kind]) -> Vec<Alarm> {
-    alarms::of(status).into_iter().filter(|alarm| kinds.contains(&alarm.kind)).collect()
+/// Formats what a restore has left that is no alarm.
+fn restore_text(state: &v1::RestoreState) -> Vec<(&'static str, String)> {
+    let drill = state
+        .is_drill
+        .then(|| ("drill", "this manager has no webhook, and serves no node of the real cluster".to_owned()));
+    let held = restore::held_admins(state).filter(|_| !state.is_pending).map(|why| ("held", why));
+    let stopped =
+        state.former.iter().filter(|one| one.has_given_way).map(|one| ("previous", restore::former(one)));
+    let notes = held
+        .into_iter()
+        .chain(stopped)
+        .flat_map(|(label, why)| [(label, why.message), ("", why.hint.unwrap_or_default())]);
+    drill.into_iter().chain(notes).collect()
 }
 
 /// Formats the version of a manager, or that it is offline.
@@ -447,10 +299,6 @@ fn root_text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static str, St
             }
         };
         lines.push(("root key", diagnostic));
-    }
-    if let Some(alert) = &state.alert {
-        let hint = alert.hint.as_deref().unwrap_or_default();
-        lines.push(("alert", format!("{}: {hint}", alert.message)));
     }
     if state.autolock {
         lines.push(("autolock", "on: this manager needs its unlock key after a restart".to_owned()));
@@ -510,8 +358,9 @@ impl Report {
             .iter()
             .filter(|state| !state.answers)
             .map(|state| Away { manager: state.node.clone(), heard_at: state.heard.map(format::rfc3339) });
-        let alarms_of = |kinds| {
-            let all = of_kinds(status, kinds).into_iter();
+        let alarms = alarms::of(status);
+        let alarms_of = |kinds: &[Kind]| {
+            let all = alarms.iter().filter(|alarm| kinds.contains(&alarm.kind));
             all.map(|alarm| GapData::of(alarm.kind.name(), &alarm.diagnostic)).collect()
         };
         Report {
@@ -562,9 +411,9 @@ impl Report {
             gaps: alarms_of(&Kind::GAPS),
             faults: alarms_of(&Kind::TRIALS),
             routes: alarms_of(&Kind::ROUTES),
-            services: alarms_of(&Kind::REPLICAS),
+            alarms: alarms.iter().map(AlarmData::of).collect(),
             steps: steps::data(certus_client::view::steps::of(status)),
-            healthy: alarms::of(status).iter().all(|alarm| alarm.severity == Severity::Notice),
+            healthy: alarms.iter().all(|alarm| alarm.severity == Severity::Notice),
             webhook: status.webhook.as_ref().map(WebhookData::of),
             login_url: None,
         }
@@ -572,8 +421,29 @@ impl Report {
 }
 
 #[cfg(test)]
+#[path = "../../../../client/src/view/alarms/every_kind.rs"]
+mod every_kind;
+
+#[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_text_and_the_document_have_every_alarm() {
+        for status in every_kind::statuses() {
+            let (text, report) = (report_text(&status), serde_json::to_value(Report::of(&status)).unwrap());
+            for (place, alarm) in alarms::of(&status).into_iter().enumerate() {
+                let Diagnostic { code, message, hint, .. } = alarm.diagnostic;
+                let first = format!("{:<10} {message} ({code})\n", alarm.severity.name());
+                assert!(text.contains(&first) && text.contains(hint.as_ref().unwrap()), "{first} in {text}");
+                let data = &report["alarms"][place];
+                assert_eq!(
+                    [&data["kind"], &data["why"]["message"], &data["why"]["hint"]],
+                    [alarm.kind.name(), &message, &hint.unwrap()]
+                );
+            }
+        }
+    }
 
     #[test]
     fn a_root_that_expires_soon_is_reported_with_the_command_that_replaces_it() {

@@ -77,12 +77,20 @@ struct PlaintextClient {
 #[derive(Serialize, Deserialize)]
 struct Shadowed {
     live: u64,
+    /// The number of recent peers without an open connection. A node of 0.1.0 remembers none.
+    #[serde(default)]
+    recent: u64,
+    /// True if the node has had no connection since its start, so that nothing was judged.
+    #[serde(default)]
+    unused: bool,
     refused: Vec<Refused>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Refused {
     connection: Connection,
+    /// False for the last connection of a recent caller.
+    open: Option<bool>,
     why: NodeDiagnostic,
 }
 
@@ -193,25 +201,30 @@ pub(crate) async fn shadow(context: &Context, shadow: Shadow) -> Result<Exit, Di
             .iter()
             .map(|one| {
                 let Connection { name, side, since, .. } = &one.connection;
+                let when = if one.open == Some(false) { "last connected" } else { "since" };
                 format!(
-                    "would refuse  {} ({side} by {name}, since {since}): {} {}",
+                    "would refuse  {} ({side} by {name}, {when} {since}): {} {}",
                     one.connection.peer(),
                     one.why.code,
                     one.why.message
                 )
             })
             .collect();
-        let live = count(report.live, "live connection");
+        let judged =
+            format!("{} and {}", count(report.live, "live connection"), count(report.recent, "recent peer"));
         lines.insert(
             0,
             match report.refused.len() {
-                0 => format!("none of {live} would be refused"),
-                refused => format!("{refused} of {live} would be refused"),
+                0 if report.unused => {
+                    "cannot tell: this node has had no connection since its start".to_owned()
+                }
+                0 => format!("none of {judged} would be refused"),
+                refused => format!("of {judged}, {refused} would be refused"),
             },
         );
         lines.join("\n")
     });
-    Ok(if report.refused.is_empty() { Exit::Done } else { Exit::Problems })
+    Ok(if report.refused.is_empty() && !report.unused { Exit::Done } else { Exit::Problems })
 }
 
 impl Connection {

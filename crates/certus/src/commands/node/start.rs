@@ -10,9 +10,9 @@ use certus_cli::args::{DaemonArgs, ProxyArgs};
 use certus_cli::daemon::{SignalEvent, Signals, Store};
 use certus_cli::output::terminal::Exit;
 use certus_config::{Config, FixedKeys, NodeKind, Overrides, Source, warnings};
+use certus_node::admin::{ReloadRequests, ReloadResult};
 use certus_node::{Node, NodeBuilder, PeerId, Reloaded, StartError, Succession};
 use certus_pki::{Diagnostic, Explain, error_code};
-use certus_runtime::metrics::SideTask;
 use certus_sources::Pem;
 
 fn source(args: &ProxyArgs, node: NodeKind) -> Source {
@@ -48,7 +48,7 @@ async fn succession(data_dir: &Path, start: &ProxyArgs) -> Result<(Succession, S
 
 /// Starts a node that has `config`, and waits until it is stopped or fails.
 async fn run(
-    starting: impl Future<Output = Result<Node, StartError>>,
+    start: impl AsyncFnOnce(ReloadRequests) -> Result<Node, StartError>,
     store: Store,
     source: &Source,
     config: Config,
@@ -57,7 +57,8 @@ async fn run(
     drop(config);
     // Handle signals only now, so that ctrl-c works as usual during the prompt for a token.
     let mut signals = Signals::listen_with(store)?;
-    let Some(started) = signals.unless_stopped(starting).await else { return Ok(Exit::Done) };
+    let (requests, mut reloads) = tokio::sync::mpsc::channel(1);
+    let Some(started) = signals.unless_stopped(start(requests)).await else { return Ok(Exit::Done) };
     let node = started?;
     signals.keep(&node.listening().await);
     let mut is_ready = false;
@@ -69,16 +70,13 @@ async fn run(
                 signals.ready(&format!("{} is ready", node.name()));
             }
             event = signals.next() => match event {
-                SignalEvent::Reload => {
-                    let is_applied = reload(&node, source, &fixed).await;
-                    node.metrics().task_failing(SideTask::Reload, !is_applied);
-                    signals.keep(&node.listening().await);
-                }
+                SignalEvent::Reload => drop(reload(&node, source, &fixed, &mut signals).await),
                 SignalEvent::Stop(signal) => {
                     tracing::info!(signal, "the node stops");
                     break None;
                 }
             },
+            Some(waiter) = reloads.recv() => drop(waiter.send(reload(&node, source, &fixed, &mut signals).await)),
             () = node.succeeded() => break None,
             failure = node.failed() => break Some(failure),
         }
@@ -92,32 +90,40 @@ async fn run(
     Ok(Exit::Done)
 }
 
-/// Applies another configuration completely, or not at all. Returns false if it is refused.
-async fn reload(node: &Node, source: &Source, fixed: &FixedKeys) -> bool {
-    let next = source.read_again().inspect(warn).and_then(|config| {
-        if let Some(why) = fixed.changed_in(&config) {
-            tracing::warn!(code = %why.code, %why, hint = why.hint, "keeping the old values");
-        }
-        source.settings(&config)
-    });
-    let next = match next {
-        Ok(next) => next,
-        Err(why) => {
-            tracing::error!(code = %why.code, %why, hint = why.hint, "invalid configuration; keeping the old one");
-            return false;
-        }
-    };
-    match node.apply(next).await {
-        Ok(Reloaded { added, changed, removed, cut, own, .. }) => {
-            tracing::info!(added, changed, removed, cut, own, "the configuration was reloaded");
-            true
-        }
-        Err(error) => {
-            let why = error.explain();
-            tracing::error!(code = %why.code, %why, "cannot use the new configuration; keeping the old one");
-            false
-        }
+/// Applies another configuration completely, or not at all.
+async fn reload(node: &Node, source: &Source, fixed: &FixedKeys, signals: &mut Signals) -> ReloadResult {
+    let result = apply(node, source, fixed).await.map_err(|cause| refusal(&cause));
+    node.set_refused_reload(result.as_ref().err().cloned()).await;
+    signals.keep(&node.listening().await);
+    result
+}
+
+async fn apply(node: &Node, source: &Source, fixed: &FixedKeys) -> ReloadResult {
+    let read = source
+        .read_again()
+        .inspect(warn)
+        .and_then(|config| Ok((source.settings(&config)?, fixed.changed_in(&config))));
+    let (next, waiting) = read.inspect_err(|why| {
+        tracing::error!(code = %why.code, %why, hint = why.hint, "invalid configuration; keeping the old one");
+    })?;
+    if let Some(why) = &waiting {
+        tracing::warn!(code = %why.code, %why, hint = why.hint, "keeping the old values");
     }
+    let done = node.apply(next).await.map_err(|error| error.explain()).inspect_err(|why| {
+        tracing::error!(code = %why.code, %why, "cannot use the new configuration; keeping the old one");
+    })?;
+    let Reloaded { added, changed, removed, cut, own, .. } = done;
+    tracing::info!(added, changed, removed, cut, own, "the configuration was reloaded");
+    Ok((done, waiting))
+}
+
+fn refusal(cause: &Diagnostic) -> Diagnostic {
+    let message =
+        format!("the reload was refused, so the previous configuration is still in force: {}", cause.message);
+    let mut why = Diagnostic::new(error_code::RELOAD_REFUSED, message).fact("cause", cause.code);
+    why.facts.extend(cause.facts.iter().cloned());
+    let repair = cause.hint.as_deref().unwrap_or("correct the configuration");
+    why.hint(format!("{repair}. Then run `certus node reload` on the node's machine"))
 }
 
 /// Refuses the data directory of a manager, because it contains the cluster's keys.

@@ -198,7 +198,7 @@ fn a_compromised_manager_suspends_the_rules_until_an_admin_confirms_them() {
     assert_ne!(world.run(&["--home", "before", "node", "list"]).code, 0);
     let refused = log_in(world, &url, "after", &issuer.token(&json!({})));
     assert!(format!("{}{}", refused.stdout, refused.stderr).contains("suspended"));
-    assert!(world.run(&["cluster", "status"]).stdout.contains("1 join rule"));
+    assert!(world.run(&["cluster", "status"]).stdout.contains("is suspended since a compromise (CT-3331)"));
     let confirm = |since| world.line(&format!("admit confirm --unchanged-since {since} --json"));
     assert_ne!(confirm(next_second()).code, 0, "that is after the report");
     assert_eq!(confirm(since).ok().json()["confirmed"], 1);

@@ -13,17 +13,14 @@ use test_requirements::skipped;
 
 use crate::support::harness::{Said, World, port, until};
 
-const CHECKS: [&str; 17] = [
+const CHECKS: [&str; 14] = [
     "clock",
     "daemons",
     "permissions",
     "reachability",
     "identity",
-    "issuing",
-    "renewals",
+    "alarms",
     "operators",
-    "copies",
-    "routes",
     "disk",
     "store",
     "limits",
@@ -102,7 +99,7 @@ fn a_healthy_cluster_passes_from_a_manager_a_worker_and_a_laptop() {
             assert!(!is_unknown || report.to_string().contains("another process needs Linux"), "{report:#}");
         }
     };
-    let cluster = ["clock", "reachability", "renewals", "operators", "versions", "quorum", "root"];
+    let cluster = ["clock", "reachability", "alarms", "operators", "versions", "quorum", "root"];
     let machine = ["daemons", "permissions", "identity", "disk", "core dumps"];
     let store = ["store"];
     let laptop = doctor(&world, &["--strict"]).ok().json();
@@ -114,7 +111,7 @@ fn a_healthy_cluster_passes_from_a_manager_a_worker_and_a_laptop() {
     let worker = world.run_with(command, "").ok().json();
     good(&worker, &machine);
     good(&worker, &["clock", "reachability", "versions", "quorum", "limits"]);
-    assert_eq!(outcome(&worker, "renewals").0, "skipped", "{worker:#}");
+    assert_eq!(outcome(&worker, "alarms").0, "skipped", "{worker:#}");
     let text = world.run(&["doctor"]).ok().stdout;
     assert!(text.contains("ok        clock         within a second of 1 manager"), "{text}");
 }
@@ -202,9 +199,9 @@ fn a_node_that_missed_its_renewal_is_named() {
     worker.end();
     world.advance_clock("50m");
     let report = doctor(&world, &[]).json();
-    let facts = &check(&report, "renewals")["findings"][0]["facts"];
+    let facts = &check(&report, "alarms")["findings"][0]["facts"];
     assert!(facts["spiffe://prod/worker/web-1"].is_string(), "{report:#}");
-    let (state, codes) = outcome(&report, "renewals");
+    let (state, codes) = outcome(&report, "alarms");
     assert_eq!((state.as_str(), codes[0].as_str()), ("failure", "CT-3307"), "{report:#}");
 }
 

@@ -65,9 +65,9 @@ fn an_appliance_gets_a_year_for_its_rsa_request_without_names() {
 fn the_status_warns_a_week_ahead_of_a_short_certificate_that_is_not_overdue_yet() {
     let world = World::new();
     let _manager = world.manager();
-    run(&world, "cert issue --cluster --role client app_user --lifetime 5d").ok();
-    let said = run(&world, "cluster status").ok().stdout + &run(&world, "cert info app_user").ok().stdout;
-    assert!(said.contains("manual     app_user   expires in ") && !said.contains("\noverdue"), "{said}");
+    run(&world, "cert issue --cluster --role server app.internal --lifetime 5d").ok();
+    let said = run(&world, "cluster status").ok().stdout + &run(&world, "cert info app.internal").ok().stdout;
+    assert!(said.contains("app.internal: expires in ") && !said.contains("\noverdue"), "{said}");
 }
 
 #[test]
@@ -78,10 +78,10 @@ fn the_status_warns_in_the_last_third_until_the_certificate_is_issued_again() {
     run(&world, &format!("{issue} --lifetime 20d")).ok();
     assert_eq!(mode(&world.path("users/app_user.key")), 0o600);
     let fresh = run(&world, "cluster status").ok().stdout + &run(&world, "cert info app_user").ok().stdout;
-    assert!(!fresh.contains("manual     app_user") && !fresh.contains("\noverdue"), "{fresh}");
+    assert!(!fresh.contains("app_user: expires") && !fresh.contains("\noverdue"), "{fresh}");
     world.advance_clock("14d");
     let status = run(&world, "cluster status").ok().stdout;
-    assert!(status.contains("manual     app_user   expires in "), "{status}");
+    assert!(status.contains("app_user: expires in "), "{status}");
     let doctor = run(&world, "doctor").stdout;
     assert!(doctor.contains("CT-3328: the certificate of app_user"), "{doctor}");
     // The manager counts at its start, and then rarely.

@@ -34,7 +34,7 @@ fn files_that_nobody_delivers_are_reported_and_publish_shares_the_delivery() {
     configure(&world, &format!("certificates: [{entry}]\npublish: {{crl: etc/certus.crl, {then}}}"));
     world.write_secret("certus.env", "# a comment\nOWNER='7'\n");
     let node = unprivileged_worker(&world);
-    wait_for_status(&world, &["tls: `certus deliver` has not delivered"]);
+    wait_for_status(&world, &["tls at db-1: `certus deliver` has not delivered"]);
     deliver(&world).ok();
     assert_eq!(text(&world, "reloads"), "0\n");
     let key = fs::metadata(world.path("tls/tls.key")).unwrap();
@@ -44,7 +44,10 @@ fn files_that_nobody_delivers_are_reported_and_publish_shares_the_delivery() {
         until("the report ends", || !is_failing(&world, "tls"), || node.log());
         set_mode(&world, "w.yaml", 0o664);
         node.signal(Signal::HUP);
-        wait_for_status(&world, &["tls: `certus deliver` cannot use w.yaml", "other users can change"]);
+        wait_for_status(
+            &world,
+            &["tls at db-1: `certus deliver` cannot use w.yaml", "other users can change"],
+        );
     });
 }
 

@@ -99,7 +99,10 @@ fn a_program_that_serves_the_old_certificate_is_named_until_it_is_mended() {
     let program = server(&world, &line, at);
     wait_until_current(&node, "tls", 1);
     world.run(&["cert", "rotate", "db.internal"]).ok();
-    wait_for_status(&world, &["db-1", &format!("tls: 127.0.0.1:{at} still serves another certificate")]);
+    wait_for_status(
+        &world,
+        &["db-1", &format!("tls at db-1: 127.0.0.1:{at} still serves another certificate")],
+    );
     let doctor = world.run(&["doctor"]).stdout;
     assert!(doctor.contains(&format!("db-1: 127.0.0.1:{at} still serves another certificate")), "{doctor}");
     let metrics = wait_for_sample(&world.path("w"), r#"certus_program_failing{name="tls"} 1"#);
@@ -161,7 +164,7 @@ fn each_failure_is_reported_and_harms_no_other_entry() {
     for name in ["refused", "ownerless", "taken", "hangs", "misspelt"] {
         until(name, || is_failing(&world, name), || node.log());
     }
-    wait_for_status(&world, &["hangs: the command in `then` failed"]);
+    wait_for_status(&world, &["hangs at db-1: the command in `then` failed"]);
     wait_until_current(&node, "good", 1);
     assert_eq!(text(&world, "taken/tls.key"), "mine");
     assert_eq!(fs::read_dir(world.path("taken")).unwrap().count(), 1);
@@ -180,7 +183,7 @@ fn the_last_good_files_stay_on_a_full_disk() {
     let before = files();
     let ballast = disk.fill();
     world.run(&["cert", "rotate", "db.internal"]).ok();
-    wait_for_status(&world, &["small/tls: cannot write", "No space left"]);
+    wait_for_status(&world, &["small/tls at db-1: cannot write", "No space left"]);
     assert!(files() == before);
     fs::remove_file(ballast).unwrap();
     until("it is delivered", || files() != before && !is_failing(&world, "small/tls"), || node.log());
@@ -224,7 +227,7 @@ fn a_password_that_java_cannot_use_is_refused() {
     world.write_secret("password", "sésame\n");
     configure(&world, "certificates: [{names: app, dir: a, also: [truststore], password_file: password}]");
     let _node = worker(&world);
-    wait_for_status(&world, &["a: the password in", "is not ASCII"]);
+    wait_for_status(&world, &["a at db-1: the password in", "is not ASCII"]);
     assert!(!world.path("a").exists());
 }
 
@@ -236,7 +239,7 @@ fn publish_replaces_no_key_or_certificate() {
     configure(&world, "publish: {crl: lists.pem}");
     let node = worker(&world);
     node.wait_for_log("contains a key or a certificate");
-    wait_for_status(&world, &["publish lists.pem: "]);
+    wait_for_status(&world, &["publish lists.pem at db-1: "]);
     assert_eq!(text(&world, "lists.pem"), roots);
     world.write("lists.pem", "");
     until("the lists are written", || text(&world, "lists.pem").contains("X509 CRL"), || node.log());

@@ -150,7 +150,7 @@ fn an_entry_does_not_take_the_directory_of_another_by_a_link() {
     let others = ["link", "copy"].map(|dir| format!("{{names: db.internal, dir: {dir}}}")).join(", ");
     configure(&world, &format!("certificates: [{others}, {a}]"));
     node.signal(Signal::HUP);
-    wait_for_status(&world, &["link: another entry has the same directory", "entry: a"]);
+    wait_for_status(&world, &["link at db-1: another entry has the same directory", "entry: a"]);
     wait_until_current(&node, "\"copy\"", 1);
     revoke(&world, "ann", &["a/crl.pem", "copy/crl.pem"]);
     assert!(text(&world, "a/tls.crt") == chain && text(&world, "copy/tls.crt") != chain);
@@ -222,7 +222,7 @@ ctypes.CDLL(None).pthread_exit(0)
     let holder = world.daemon_with(world.command_of("python3".as_ref(), &["-c", program]));
     until("it has the lock", || world.path("locked").exists(), || holder.log());
     revoke(&world, "ann", &[]);
-    wait_for_status(&world, &["a: the worker has not delivered"]);
+    wait_for_status(&world, &["a at db-1: the worker has not delivered"]);
     world.write("end", "");
     revoke(&world, "bob", &["a/crl.pem"]);
     until("the fault has ended", || !super::is_failing(&world, "a"), || node.log());

@@ -77,9 +77,9 @@ fn wait_for_fault(world: &World, manager: &Daemon, expected: Option<&str>) {
             .line("cluster status")
             .stdout
             .lines()
-            .any(|line| line.starts_with("alert") && line.contains(expected))
+            .any(|line| line.starts_with("critical") && line.contains(expected))
     };
-    until("the text has an alert", || expected.is_none_or(is_shown), || manager.log());
+    until("the text has the alarm", || expected.is_none_or(is_shown), || manager.log());
 }
 
 /// Sends so many joins at once to one manager. Returns the number that it refused because of its token.

@@ -162,7 +162,7 @@ fn i10_the_roots_list_ends_an_issuer_whose_token_is_lost() {
     };
     until("the status says that the token is away", is_frozen, || manager.log());
     assert!(
-        world.line("cluster status").stdout.contains("a.example.org   is below a retiring intermediate CA")
+        world.line("cluster status").stdout.contains("a.example.org: is below a retiring intermediate CA")
     );
     let remedy = &format!("cert revoke --intermediate {}", intermediate_of(&world, "a.example.org.crt"));
     let said = world.line("cert revoke a.example.org.crt");

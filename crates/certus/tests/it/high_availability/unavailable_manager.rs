@@ -78,6 +78,13 @@ fn the_root_stays_online_while_an_offline_manager_has_the_data_key() {
     until("the one that was away destroys it", || with_root(&group).is_empty(), || group.logs());
     let left = || group.world.run(&["cluster", "status", "--json"]).ok().json()["root_key_left_at"].clone();
     until("all have confirmed it", || left() == serde_json::json!([]), || group.logs());
+
+    // The log knows it too, so the loss of a manager raises no doubt.
+    let recorded = || group.world.line("cluster audit --event root_key_deleted --json").ok().json();
+    until("all have recorded it", || recorded()["entries"].as_array().unwrap().len() == 3, || group.logs());
+    group.kill("m2");
+    let status = group.world.line("cluster status --json").json();
+    assert!(status["away"][0].is_object() && status["root_key_left_at"] == serde_json::json!([]), "{status}");
 }
 
 #[test]

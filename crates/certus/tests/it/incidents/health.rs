@@ -13,7 +13,7 @@ fn trying_the_health_writes_nothing() {
     // The manager may still be recording features.
     let is_unchanged = || {
         let before = log_index(&world.path("m1"));
-        assert!(world.line("doctor").ok().stdout.contains("1 of 1 manager"));
+        assert!(world.line("doctor").ok().stdout.contains("ok        alarms "));
         world.line("cluster status").ok();
         assert!(ask(&world.path("m1"), "/ready").starts_with("HTTP/1.1 200"));
         log_index(&world.path("m1")) == before

@@ -139,7 +139,7 @@ fn every_manager_knows_all_replicas_and_can_drain_them() {
         partly.starts_with("1 of the 2 replicas") && partly.contains("certus node undrain b"),
         "{partly}"
     );
-    assert_eq!(json(&group, "cluster status")["services"], Value::Array(Vec::new()), "a drain is planned");
+    assert!(!json(&group, "cluster status")["alarms"].to_string().contains("replica"), "a drain is planned");
 
     backend.stop();
     until_states(&group, &["down", "drained"]);
@@ -147,7 +147,7 @@ fn every_manager_knows_all_replicas_and_can_drain_them() {
     api.wait_for_log("the service pay has no healthy replica");
     let status = json(&group, "cluster status");
     assert!(
-        status["healthy"] == false && status["services"].to_string().contains("refuses connections"),
+        status["healthy"] == false && status["alarms"].to_string().contains("refuses connections"),
         "{status}"
     );
 

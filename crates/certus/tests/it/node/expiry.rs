@@ -30,7 +30,10 @@ fn an_expired_node_is_reported_and_renews_when_it_wakes() {
     until("both are called expired", expired, || world.run(&["node", "list"]).stdout);
     let status = world.run(&["cluster", "status"]).ok().stdout;
     let back = "start it: it renews by itself; if it is too late for that, certus approve web-1";
-    assert!(status.contains("expired") && status.contains(back), "{status}");
+    assert!(
+        status.contains("web-1: its certificate expired") && status.contains(&back.replace("web-1", "ID")),
+        "{status}"
+    );
     let info = world.run(&["node", "info", "web-1"]).ok().stdout;
     assert!(info.contains(back), "{info}");
 

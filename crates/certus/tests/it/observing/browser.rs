@@ -1,6 +1,6 @@
 //! The dashboard in Chromium. `walk.mjs` has the steps; `CERTUS_BROWSER=full` adds every page in every view.
 //!
-//! `CERTUS_SCREENSHOTS` names a directory for a picture of each view.
+//! `CERTUS_SCREENSHOTS` names a directory for a picture of each view, and `CERTUS_FIREFOX` a Firefox to use instead.
 
 use std::path::Path;
 use std::process::Command;

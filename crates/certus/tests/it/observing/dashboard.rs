@@ -43,11 +43,17 @@ fn only_the_operators_browser_gets_a_page() {
     let tokens = || world.run(&["token", "list", "--json"]).ok().json()["tokens"].as_array().unwrap().len();
     assert_eq!(tokens(), 0);
     assert!(dashboard.post("/create-token", "confirmed=yes").1.contains("stored nowhere") && tokens() == 1);
-    // A reload sends the same form again.
+    // A double click sends the same form twice.
     let (_, dry_run) = dashboard.post("/create-token", "");
     let form = dry_run.split("name=\"form\" value=\"").nth(1).unwrap().split('"').next().unwrap();
-    let send = || dashboard.post("/create-token", &format!("confirmed=yes&form={form}")).0;
-    assert_eq!((send(), send(), tokens()), (200, 400, 2));
+    let send = || dashboard.post("/create-token", &format!("confirmed=yes&form={form}")).1;
+    let [first, second] =
+        [send(), send()].map(|response| response.split_once("\r\n\r\n").unwrap().1.to_owned());
+    assert!(first.contains("stored nowhere") && first == second && tokens() == 2, "{second}");
+    assert_eq!(
+        (dashboard.post("/create-token", &format!("confirmed=yes&uses=2&form={form}")).0, tokens()),
+        (400, 2)
+    );
     assert_eq!(dashboard.post("/create-token", "node=x1&uses=5").0, 400);
 
     let (status, page) = dashboard.get("/");
@@ -83,7 +89,7 @@ fn a_request_is_approved_by_its_key_and_the_grant_read_changes_nothing() {
     };
     let (first, dry_run) = form();
     let wrong = dashboard.post("/approve", &format!("{first}&grant=admin&digits=zzzz"));
-    assert_eq!(wrong.0, 400);
+    assert!(wrong.0 == 400 && wrong.1.contains("required aria-invalid"), "{}", wrong.1);
     // Four digits may be part of another hash.
     let short = &request["key_hash"].as_str().unwrap()[..6];
     for page in [dry_run, wrong.1, dashboard.get("/waiting").1, dashboard.get("/waiting?format=csv").1] {

@@ -37,17 +37,18 @@ fn filters(page: &str) -> Vec<String> {
     let mut all = Vec::new();
     for select in between(form, "<select name=\"", "</select>") {
         let name = select.split('"').next().unwrap();
+        // One event in ten is enough.
         all.extend(
             between(select, "<option value=\"", "\"")
+                .step_by(if name == "event" { 10 } else { 1 })
                 .map(|value| format!("{name}={}", value.replace(' ', "+"))),
         );
     }
     for name in between(form, "<input type=\"text\" name=\"", "\"") {
         let values: &[&str] = match name {
-            "prefix" | "name" => &["web-", "print", "-x"],
+            "prefix" | "name" => &["Web-", "print", "web-1", "-x"],
             "expiring" | "expiring_after" => &["7d", "100d"],
             "node" => &["db-1", "web-2"],
-            "event" => &["node+revoked"],
             "id" => &["0", "a"],
             other => panic!("no example for the filter {other}"),
         };
@@ -57,8 +58,7 @@ fn filters(page: &str) -> Vec<String> {
 }
 
 fn rows(list: &Value, keys: &[&str]) -> BTreeSet<String> {
-    let text =
-        |value: &Value| value.to_string().trim_matches('"').split(": ").next().unwrap().replace(' ', "_");
+    let text = |value: &Value| value.to_string().trim_matches('"').replace(' ', "_");
     list.as_array()
         .unwrap()
         .iter()

@@ -186,8 +186,9 @@ fn a_certificate_by_hand_that_expires_is_critical_until_it_is_replaced_or_revoke
     };
     ["printer", "scanner", "twin"].iter().for_each(|name| issue(name, "--lifetime 10m"));
     issue("twin", "--lifetime 80d --san other.internal");
+    world.advance_clock("7m");
     receiver.wait_for("begin", "renewal_by_hand");
-    world.advance_clock("11m");
+    world.advance_clock("4m");
     let begun = receiver.wait_for("begin", "service_expired");
     assert_eq!(
         [&begun["severity"], &begun["subjects"]],

@@ -65,7 +65,7 @@ fn a_missing_directory_stops_only_its_workload_until_it_exists() {
     let _worker = site.worker("db-1", &config);
     site.save("web");
     site.until("the status names it", || {
-        site.run("cluster status").stdout.contains("workload/db: cannot use")
+        site.run("cluster status").stdout.contains("workload/db at db-1: cannot use")
     });
     site.section(&["db"]);
     site.save("db");

@@ -218,7 +218,7 @@ fn sds_waits_for_a_secret_and_does_not_repeat_a_rejected_one() {
         .unwrap();
     worker.wait_for_log("a key of the wrong type");
     site.until("the status names it", || {
-        site.run("cluster status").stdout.contains("workload/db: Envoy has rejected")
+        site.run("cluster status").stdout.contains("workload/db at db-1: Envoy has rejected")
     });
     assert_eq!(number(&site.world.path("db-1"), "certus_sds_rejected_total"), Some(1.0));
     site.run("cert rotate workload/db").ok();

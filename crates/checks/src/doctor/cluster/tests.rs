@@ -125,27 +125,26 @@ fn the_quorum_check_uses_voters_leader_and_offline_managers() {
 
 #[test]
 fn overdue_nodes_and_expiring_authorities_are_reported() {
-    assert_eq!(renewals(&status(|_| {})).state, State::Ok);
+    assert_eq!(alarms(&status(|_| {})).state, State::Ok);
     let node = "spiffe://prod/worker/web-1".to_owned();
     let check =
-        renewals(&status(|s| s.overdue.push(v1::OverdueNode { node, renew_by: -3600, not_after: Some(60) })));
+        alarms(&status(|s| s.overdue.push(v1::OverdueNode { node, renew_by: -3600, not_after: Some(60) })));
     assert_eq!((check.state, codes(&check)), (State::Failure, vec![error_code::RENEWAL_OVERDUE]));
     let node = "spiffe://prod/worker/web-1".to_owned();
-    let check = renewals(&status(|s| {
-        s.overdue.push(v1::OverdueNode { node, renew_by: -3600, not_after: Some(-60) })
-    }));
+    let check =
+        alarms(&status(|s| s.overdue.push(v1::OverdueNode { node, renew_by: -3600, not_after: Some(-60) })));
     let hint = check.findings[0].diagnostic.hint.clone().unwrap();
     assert!(hint.starts_with("start it: it renews by itself"), "{hint}");
-    let check = renewals(&status(|s| s.issuers.truncate(1)));
+    let check = alarms(&status(|s| s.issuers.truncate(1)));
     assert_eq!((check.state, codes(&check)), (State::Warning, vec![error_code::AUTHORITY_ENDS]));
-    let ends_in = |days: i64| renewals(&status(|s| s.roots[0].not_after = days * 86_400));
+    let ends_in = |days: i64| alarms(&status(|s| s.roots[0].not_after = days * 86_400));
     assert_eq!((ends_in(731).state, ends_in(-1).state), (State::Ok, State::Failure));
     let soon = ends_in(729);
     assert_eq!((soon.state, codes(&soon)), (State::Warning, vec![error_code::ROOT_ENDS]));
     let hint = soon.findings[0].diagnostic.hint.clone().unwrap();
     assert!(hint.contains("certus cluster root rotate"), "{hint}");
     let denied = Some(Err(Diagnostic::new(error_code::PERMISSION_DENIED, "no")));
-    assert_eq!(renewals(&ManagerReplies { status: denied, ..reached(Vec::new()) }).state, State::Skipped);
+    assert_eq!(alarms(&ManagerReplies { status: denied, ..reached(Vec::new()) }).state, State::Skipped);
 }
 
 #[test]
@@ -154,14 +153,10 @@ fn the_root_alert_of_the_managers_is_reported() {
     let alert = v1::Explanation { code: 4124, message: "the root is needed".into(), ..Default::default() };
     let offline = |until| {
         let alert = Some(alert.clone());
-        root(
-            &status(|s| {
-                let state =
-                    v1::RootState { offline: true, issuing_until: until, alert, ..Default::default() };
-                s.root_state = Some(state);
-            }),
-            &[],
-        )
+        alarms(&status(|s| {
+            let state = v1::RootState { offline: true, issuing_until: until, alert, ..Default::default() };
+            s.root_state = Some(state);
+        }))
     };
     assert_eq!((offline(60).state, codes(&offline(60))), (State::Warning, vec![error_code::ROOT_NEEDED]));
     assert_eq!(offline(-60).state, State::Failure);
@@ -201,4 +196,21 @@ fn a_manager_with_two_addresses_counts_once() {
     assert_eq!(check.state, State::Warning, "{check:?}");
     assert!(check.findings[0].diagnostic.hint.as_ref().unwrap().contains("--advertise"), "{check:?}");
     assert_eq!(quorum(&unresolved).state, State::Ok);
+}
+
+#[test]
+fn every_alarm_is_a_finding_with_its_own_words() {
+    for status in every_kind::statuses() {
+        let expected = Vec::from_iter(alarms::of(&status).into_iter().map(|alarm| alarm.diagnostic));
+        let check = alarms(&ManagerReplies { status: Some(Ok(status)), ..reached(Vec::new()) });
+        assert_eq!(check.state, State::Failure);
+        assert_eq!(Vec::from_iter(check.findings.into_iter().map(|finding| finding.diagnostic)), expected);
+    }
+}
+
+#[test]
+fn a_notice_does_not_fail_a_strict_check() {
+    let check =
+        alarms(&status(|status| (status.last_backup_at, status.founded_at) = (Some(-999_999), -999_999)));
+    assert_eq!((check.state, codes(&check)), (State::Ok, vec![error_code::BACKUP_OLD]));
 }

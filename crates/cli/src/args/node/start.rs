@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use certus_config::MtlsWord;
 use certus_hsm::KeyPlace;
-use certus_node::admin::AdminPorts;
+use certus_node::admin::{AdminPorts, MetricsTls};
 use certus_pki::token::Pin;
 use certus_pki::{Lifetime, NodeId, defaults};
 use certus_server::AuditLog;
@@ -43,6 +43,8 @@ pub enum AgentCommand {
 pub struct StartManager {
     #[command(flatten)]
     pub daemon: DaemonArgs,
+    #[command(flatten)]
+    pub metrics: MetricsFor,
     /// New address to listen on
     #[arg(long, value_name = "IP:PORT")]
     pub listen: Option<std::net::SocketAddr>,
@@ -90,6 +92,8 @@ pub struct StartWorker {
     pub daemon: DaemonArgs,
     #[command(flatten)]
     pub proxy: ProxyArgs,
+    #[command(flatten)]
+    pub metrics: MetricsFor,
     /// Let `certus deliver` write the files of `certificates` and `publish`; give both the same --delivery-dir
     /// [env: CERTUS_DELIVERY_DIR]
     #[arg(long, value_name = "DIR", env = "CERTUS_DELIVERY_DIR", hide_env = true)]
@@ -170,6 +174,31 @@ pub struct DaemonArgs {
 impl DaemonArgs {
     pub fn admin_ports(&self) -> AdminPorts {
         AdminPorts::new(self.metrics_listen, self.health.metrics_open, self.health.health_listen)
+    }
+}
+
+/// Metrics over mutual TLS, for managers and workers.
+#[derive(Args)]
+pub struct MetricsFor {
+    /// Serve metrics over mutual TLS to the workers with these ids, which run beside Prometheus [env: CERTUS_METRICS_FOR]
+    #[arg(long, value_name = "WORKER", value_delimiter = ',', env = "CERTUS_METRICS_FOR", hide_env = true)]
+    metrics_for: Vec<NodeId>,
+    /// Address for --metrics-for [env: CERTUS_METRICS_TLS_LISTEN; default: port 9753 beside a manager's API, port 9754 on
+    /// all addresses of a worker]
+    #[arg(
+        long,
+        value_name = "IP:PORT",
+        requires = "metrics_for",
+        env = "CERTUS_METRICS_TLS_LISTEN",
+        hide_env = true
+    )]
+    metrics_tls_listen: Option<std::net::SocketAddr>,
+}
+
+impl MetricsFor {
+    pub fn port(&self) -> Option<MetricsTls> {
+        (!self.metrics_for.is_empty())
+            .then(|| MetricsTls { scrapers: self.metrics_for.clone(), listen: self.metrics_tls_listen })
     }
 }
 

@@ -25,7 +25,10 @@ impl Ending {
     pub fn of_node(id: &str, states: &[NodeState], alarms: &[Alarm]) -> Ending {
         let by_state = states.iter().map(|state| match state {
             NodeState::Ok => Ending::Resolved,
-            NodeState::ConnectionKept | NodeState::CannotStore | NodeState::ProgramFails => Ending::Improved,
+            NodeState::ConnectionKept
+            | NodeState::CannotStore
+            | NodeState::ReloadRefused
+            | NodeState::ProgramFails => Ending::Improved,
             NodeState::Revoked | NodeState::CertificateRevoked => Ending::Withdrawn,
             _ => Ending::Pending,
         });

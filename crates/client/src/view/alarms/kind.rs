@@ -96,9 +96,6 @@ impl Kind {
     /// The kinds about calls between parties.
     pub const ROUTES: [Kind; 2] = [Kind::RouteRefused, Kind::RouteFails];
 
-    /// The kinds about the replicas of services.
-    pub const REPLICAS: [Kind; 2] = [Kind::ServiceDown, Kind::ReplicaDown];
-
     /// The kinds by which a withdrawal or a renewal is not fully in force.
     pub const GAPS: [Kind; 4] =
         [Kind::ConnectionKept, Kind::TrustUnsaved, Kind::CertificateUnsaved, Kind::ReviewFails];
@@ -135,6 +132,7 @@ kinds! {
     FormerRoot, "former_root_trusted", Warning, 0, Task, Some(error_code::FORMER_ROOT), "previous root trusted again";
     TrustUnsaved, "trust_unsaved", Warning, 10, Node, None, "revocation not stored";
     CertificateUnsaved, "certificate_unsaved", Warning, 10, Node, None, "certificate not stored";
+    ReloadRefused, "reload_refused", Warning, 10, Node, Some(error_code::RELOAD_REFUSED), "reload refused";
     ReviewFails, "token_review_fails", Warning, 10, Node, None, "TokenReview fails";
     RootNeeded, "root_needed", Warning, 0, Cluster, None, "offline root needed";
     IssuerExpires, "issuer_expires", Warning, 60, Cluster, Some(error_code::AUTHORITY_ENDS), "intermediate CA expires";

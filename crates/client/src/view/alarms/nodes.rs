@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use certus_pki::{Diagnostic, error_code};
 use certus_wire::v1;
 
-use super::{Found, Kind, explained, own, sentence};
-use crate::view::format::{at, named, role, short_node};
+use super::{Found, Kind, explained, own, sentence, with_names};
+use crate::view::format::{at, clock_time, named, role, short_node};
 use crate::view::gaps;
 use crate::view::judgement::{Certificate, Contact, Node, NodeState};
 use crate::view::node::program_fault;
@@ -65,7 +65,7 @@ impl<'a> Conditions<'a> {
 }
 
 /// Names the workers that may have left before the last rotation of the root.
-pub fn missed_rotation(status: &v1::ClusterStatus) -> Option<String> {
+fn missed_rotation(status: &v1::ClusterStatus) -> Option<String> {
     let began_at = status.rotation.as_ref()?.began_at;
     // A manager forgets the times at its restart. After one lifetime, such a worker has expired.
     let is_recent = status.now < began_at + i64::from(status.leaf_lifetime_secs);
@@ -152,6 +152,7 @@ impl Found<'_> {
                 Diagnostic::new(why.code, format!("the managers refuse node {id}: {}", why.message))
                     .fact("identity", &node.node)
                     .fact("calls from", &node.address)
+                    .fact("since", clock_time(at(node.since), self.now))
                     .hint(refusal_advice(node).unwrap_or_default());
             self.add(Kind::Refused, vec![id], !cut.refused, diagnostic);
         }
@@ -176,6 +177,14 @@ impl Found<'_> {
         };
         let mut why = own(Kind::Away, sentence(sentences, &away, away.len() as u64, cut.offline)).hint(hint);
         why.message.extend(missed_rotation(status).map(|text| format!("; {text}")));
+        let missing = status.offline.iter().filter(|one| conditions.has(&one.node, NodeState::Away));
+        why.facts.extend(missing.take(FACTS_MAX).map(|one| {
+            let since = one.since.map(|since| format!(" since {}", clock_time(at(since), self.now)));
+            (one.node.clone(), format!("offline{}", since.unwrap_or_default()))
+        }));
+        why.facts.extend(
+            (away.len() > FACTS_MAX).then(|| ("all".to_owned(), "`certus node list --offline`".to_owned())),
+        );
         self.add(Kind::Away, away, !cut.offline, why);
     }
 
@@ -196,6 +205,7 @@ impl Found<'_> {
             "{} connected nodes do not enforce the latest trust update yet",
         ];
         let why = own(Kind::Behind, sentence(sentences, &behind, behind.len() as u64, is_cut));
+        let why = with_names(why, &behind[..behind.len().min(FACTS_MAX)], behind.len() as u64);
         self.add(Kind::Behind, behind, !is_cut, why.hint("if that persists, check the log of the node"));
     }
 
@@ -207,6 +217,7 @@ impl Found<'_> {
                 (Kind::ConnectionKept, NodeState::ConnectionKept, gaps::kept(node)),
                 (Kind::TrustUnsaved, NodeState::CannotStore, gaps::unsaved_trust(node)),
                 (Kind::CertificateUnsaved, NodeState::CannotStore, gaps::unsaved_certificate(node)),
+                (Kind::ReloadRefused, NodeState::ReloadRefused, gaps::refused_reload(node)),
             ] {
                 let Some(why) = why.filter(|_| conditions.has(&node.node, state)) else { continue };
                 self.add(kind, vec![short_node(&node.node)], !are_gaps_cut, why);
@@ -218,6 +229,7 @@ impl Found<'_> {
         {
             let Some(why) = program_fault(failure) else { continue };
             let name = format!("{} at {}", failure.name, short_node(&failure.node));
+            let why = why.fact("first failure", at(failure.since).relative_to(self.now));
             self.add(Kind::ProgramFails, vec![name], is_complete, why);
         }
     }

@@ -25,10 +25,12 @@ impl Found<'_> {
                 _ => (Kind::RouteFails, "failed"),
             };
             let message = format!("a call from {caller} to {server} {outcome}: {}", cause.message);
-            let hint = match row.to_explain(cluster) {
-                Some([caller, server]) => format!("run `certus explain {caller} {server}`"),
-                None => format!("run `certus node failures {by}`"),
+            let to_explain = row.to_explain(cluster);
+            let command = match &to_explain {
+                Some([caller, server]) => format!("certus explain {caller} {server}"),
+                None => format!("certus node failures {by}"),
             };
+            let hint = format!("run `{command}`. After a repair, the next successful call ends this alarm");
             let why = own(kind, message).fact("cause", cause.code).fact("reported by", by);
             let mut why = why.fact("last failure", at.relative_to(self.now)).hint(hint);
             if [&row.caller.label, &row.server.label] != [&caller, &server] {
@@ -39,6 +41,7 @@ impl Found<'_> {
                 );
             }
             self.add(kind, vec![route_name(row, cluster)], !list.more, why);
+            self.alarms.last_mut().into_iter().for_each(|alarm| alarm.to_explain.clone_from(&to_explain));
         }
     }
 }

@@ -92,7 +92,10 @@ fn each_condition_has_its_alarm() {
         assert_eq!(of(&status).iter().map(line).collect::<Vec<_>>().join("; "), expected);
     }
     let refused = of(&route(&name("web-*"), 1108, 5)).remove(0).diagnostic;
-    assert_eq!(refused.hint.unwrap(), "run `certus explain web-7 db-1`");
+    assert_eq!(
+        refused.hint.unwrap(),
+        "run `certus explain web-7 db-1`. After a repair, the next successful call ends this alarm"
+    );
 }
 
 #[test]
@@ -195,4 +198,11 @@ fn a_route_is_resolved_only_if_each_pair_that_failed_has_succeeded_since() {
         assert_eq!(Ending::of_pairs(&[Resolved, other]), Some(other));
         assert_eq!(Ending::of_pairs(&[Pending, other]), Some(Pending));
     }
+}
+
+#[test]
+fn the_shared_statuses_raise_every_kind_of_alarm_with_a_remedy() {
+    let all = Vec::from_iter(every_kind::statuses().iter().flat_map(of));
+    assert_eq!(Vec::from_iter(BTreeSet::from_iter(all.iter().map(|alarm| alarm.kind))), Kind::ALL);
+    all.iter().for_each(|alarm| assert!(alarm.diagnostic.hint.is_some(), "{alarm:?}"));
 }

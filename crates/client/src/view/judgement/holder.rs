@@ -90,6 +90,8 @@ pub struct Node {
     pub keeps_revoked_peer: bool,
     /// True if it cannot store its trust or its certificate.
     pub cannot_store: bool,
+    /// True if it has refused its last reload.
+    pub has_refused_reload: bool,
     /// True if one of its programs or workloads fails.
     pub has_failing_program: bool,
 }
@@ -118,6 +120,8 @@ pub enum NodeState {
     ConnectionKept,
     /// It cannot store its trust or its certificate.
     CannotStore,
+    /// It has refused its last reload, and runs with the configuration from before.
+    ReloadRefused,
     /// One of its programs or workloads does not have or does not use its certificate.
     ProgramFails,
     /// None of the others applies.
@@ -146,6 +150,7 @@ impl Node {
             (self.contact == Contact::Missing && !is_locked_out, NodeState::Away),
             (self.keeps_revoked_peer, NodeState::ConnectionKept),
             (self.cannot_store, NodeState::CannotStore),
+            (self.has_refused_reload, NodeState::ReloadRefused),
             (self.has_failing_program, NodeState::ProgramFails),
         ];
         let found = Vec::from_iter(all.into_iter().filter_map(|(holds, state)| holds.then_some(state)));
@@ -160,7 +165,7 @@ impl Node {
 
 impl NodeState {
     /// All states, the worst first.
-    pub const ALL: [NodeState; 13] = [
+    pub const ALL: [NodeState; 14] = [
         NodeState::LaterGeneration,
         NodeState::Refused,
         NodeState::InUseTwice,
@@ -171,6 +176,7 @@ impl NodeState {
         NodeState::Away,
         NodeState::ConnectionKept,
         NodeState::CannotStore,
+        NodeState::ReloadRefused,
         NodeState::ProgramFails,
         NodeState::Ok,
         NodeState::Revoked,

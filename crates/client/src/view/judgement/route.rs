@@ -106,10 +106,17 @@ impl Route {
         let accepted_at = self.caller.accepted_at.max(self.server.accepted_at);
         let is_busy = accepted_at.is_some_and(|at| now.secs_since(at) < LIVE_FOR_SECS);
         let current = failure.filter(|(_, failure)| is_current(failure));
+        // The service has its own alarm. The caller's probes of its replicas are connections, but no calls.
+        let finds_no_replica = by_caller.is_some_and(|failure| {
+            failure.code == error_code::NO_REPLICA
+                && now.secs_since(failure.at) < LIVE_FOR_SECS
+                && self.caller.accepted_at < Some(failure.at)
+        });
         let state = match current {
             _ if self.is_revoked => FlowState::Revoked,
             Some((_, failure)) if is_refusal(failure.code) => FlowState::Refused,
             Some(_) => FlowState::Failing,
+            None if finds_no_replica => FlowState::Failing,
             None if self.caller.is_open || self.server.is_open || is_busy => FlowState::Live,
             None => FlowState::Idle,
         };

@@ -120,3 +120,17 @@ fn routes() {
         assert_eq!((route.judge(NOW).state, route.judge(NOW).needs_attention), (state, false));
     }
 }
+
+#[test]
+fn a_route_to_a_service_without_a_replica_is_not_live() {
+    let at = certus_pki::UnixTime::from_secs;
+    let failure =
+        Some(Failure { code: certus_pki::error_code::NO_REPLICA, at: at(100), is_last_attempt: false });
+    for (accepted_at, expected) in
+        [(None, FlowState::Failing), (Some(at(99)), FlowState::Failing), (Some(at(101)), FlowState::Live)]
+    {
+        let judged =
+            Route { caller: End { is_open: true, accepted_at, failure }, ..Route::default() }.judge(at(110));
+        assert_eq!((judged.state, judged.needs_attention), (expected, false));
+    }
+}

@@ -54,6 +54,7 @@ impl Attempts<'_> {
             let step = |verdict| Step::new("attempts", verdict, &text);
             let step = match outcome {
                 _ if configured == Verdict::No => step(Verdict::No),
+                Outcome::Failed if let Some(hint) = self.service_hint(served) => step(Verdict::No).hint(hint),
                 Outcome::Failed => {
                     step(Verdict::No).hint(format!("`certus node failures {by}` has the details"))
                 }
@@ -113,8 +114,21 @@ impl Attempts<'_> {
         let is_last = last > listener.settings.since && links().all(|link| link.last_at <= last);
         let when = at(last).relative_to(self.now);
         let text = format!("the service behind `{}` did not answer another caller {when}", listener.name);
-        let step = Step::new("attempts", Verdict::Unknown, text).hint("check that service, and try again");
+        let hint = links().find_map(|link| self.service_hint(Some(link)));
+        let step = Step::new("attempts", Verdict::Unknown, text)
+            .hint(hint.as_deref().unwrap_or("check that service, and try again"));
         (is_last && self.now < at(last).plus(FAILING_FOR)).then_some(step)
+    }
+
+    /// Names the address and the setting, if the last call of the server's `link` found no service.
+    fn service_hint(&self, link: Option<&v1::Link>) -> Option<String> {
+        let link = link.filter(|link| failed_at(link, error_code::BACKEND).is_some())?;
+        let address =
+            link.failures.first()?.why.as_ref()?.facts.iter().find(|fact| fact.label == "address")?;
+        Some(format!(
+            "on {}, start the service at {}, or correct `forward` of listener `{}`; then call again",
+            self.server.id, address.value, link.name
+        ))
     }
 
     /// Returns the caller's link. One that dials by name counts under the address until it has seen an identity.

@@ -81,6 +81,7 @@ impl<'a> Party<'a> {
             | NodeState::LaterGeneration
             | NodeState::ConnectionKept
             | NodeState::CannotStore
+            | NodeState::ReloadRefused
             | NodeState::ProgramFails => Verdict::Yes,
         });
         let verdict = match verdict.max().unwrap_or(Verdict::Yes) {

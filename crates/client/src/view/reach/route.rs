@@ -15,39 +15,67 @@ pub(super) struct Route {
     pub(super) verdict: Verdict,
     /// True if the configuration alone decides.
     pub(super) is_untested: bool,
+    /// The name of the listener, if its `allow` accepts the caller.
+    pub(super) allowed_by: Option<String>,
 }
 
 impl Pair<'_> {
     /// Returns each peer entry of the caller for the server, with each listener that it may lead to.
     pub(super) fn routes(&self) -> Vec<Route> {
         let mut entries = Vec::from_iter(self.entries_for_server().into_iter().map(Some));
-        if entries.is_empty() {
-            let absent = self.entry_step(None);
-            // Without an entry, no listener matters.
-            if absent.verdict == No && self.server.listeners.len() > 1 {
-                return vec![Route { steps: vec![absent], verdict: No, is_untested: false }];
-            }
-            entries.push(None);
-        }
-        let of_entry = |entry| {
+        entries.extend(entries.is_empty().then_some(None));
+        let mut routes = Vec::new();
+        for entry in entries {
             let listeners = self.listeners_for(entry);
+            let is_unclear = listeners.len() > 1 && entry.is_none_or(|entry| !entry.calls(listeners[0]));
             let none = listeners.is_empty().then_some(None);
-            listeners.into_iter().map(Some).chain(none).map(move |listener| self.route(entry, listener))
-        };
-        entries.into_iter().flat_map(of_entry).collect()
+            for (place, listener) in listeners.into_iter().map(Some).chain(none).enumerate() {
+                let mut route = self.route(entry, listener, is_unclear);
+                // Without an entry, the first step is the same for every listener.
+                route.steps.drain(..usize::from(entry.is_none() && place > 0));
+                routes.push(route);
+            }
+        }
+        routes
     }
 
-    fn route(&self, entry: Option<&Endpoint<'_>>, listener: Option<&Endpoint<'_>>) -> Route {
+    /// Checks one route. `is_unclear` is true if the question fits other listeners as well as this one.
+    fn route(
+        &self,
+        entry: Option<&Endpoint<'_>>,
+        listener: Option<&Endpoint<'_>>,
+        is_unclear: bool,
+    ) -> Route {
         let mut steps = vec![self.entry_step(entry), self.listener_step(entry, listener)];
         if let Some(listener) = listener {
             steps.extend(self.setting_steps(entry, listener));
-            steps.push(self.allow_step(entry, listener));
+            let mut allow = self.allow_step(entry, listener);
+            if let Some(meant) =
+                entry.filter(|_| allow.verdict == No).and_then(|entry| self.open_instead(entry))
+            {
+                let Endpoint { name, address, .. } = meant;
+                let advice = format!(
+                    "listener `{name}` at {address} allows {}: if the call is meant for it, correct the peer's `address`",
+                    self.caller.id
+                );
+                let is_clear = entry.is_some_and(|entry| entry.name == *name);
+                let other = allow.hint.take().filter(|_| !is_clear);
+                allow.hint = Some(
+                    other.into_iter().fold(advice, |advice, other| format!("{advice}. Otherwise, {other}")),
+                );
+            }
+            steps.push(allow);
             steps.extend(self.caller_certificate_step(entry, listener));
         }
         // The call may be meant for another listener, so nobody is told to open this one.
-        if entry.zip(listener).is_some_and(|(entry, listener)| entry.misses_port(listener)) {
-            steps[2..].iter_mut().for_each(|step| step.hint = None);
+        if is_unclear || entry.zip(listener).is_some_and(|(entry, listener)| entry.misses_port(listener)) {
+            let is_of_service = entry.is_some_and(|entry| entry.expects == Expects::Service);
+            steps[if is_unclear && is_of_service { 1 } else { 2 }..]
+                .iter_mut()
+                .for_each(|step| step.hint = None);
         }
+        let is_allowed = steps.iter().any(|step| step.about == "allow" && step.verdict == Yes);
+        let allowed_by = listener.filter(|_| is_allowed).map(|listener| listener.name.to_owned());
         steps.extend(entry.and_then(|entry| self.server_certificate_step(entry, listener)));
         let configured = worst(&steps);
         let attempts =
@@ -67,7 +95,19 @@ impl Pair<'_> {
             }
         }
         steps.extend(step);
-        Route { steps, verdict, is_untested: outcome == Outcome::Untested }
+        Route { steps, verdict, is_untested: outcome == Outcome::Untested, allowed_by }
+    }
+
+    /// Returns a listener that allows the caller and that none of its peer entries dials, preferably with the name of `entry`.
+    fn open_instead(&self, entry: &Endpoint<'_>) -> Option<&Endpoint<'_>> {
+        let is_dialed = |one: &Endpoint<'_>| {
+            self.entries_for_server().iter().any(|entry| entry.calls(one) || entry.port() == one.port())
+        };
+        let others =
+            self.server.listeners.iter().filter(|one| entry.expects != Expects::Service && !is_dialed(one));
+        others
+            .filter(|one| self.allow_step(Some(entry), one).verdict == Yes)
+            .min_by_key(|one| one.name != entry.name)
     }
 
     fn entry_step(&self, entry: Option<&Endpoint<'_>>) -> Step {

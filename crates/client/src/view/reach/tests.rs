@@ -235,3 +235,63 @@ fn a_refusal_from_before_a_node_came_back_decides_nothing() {
         assert_eq!(explain(&caller, &server, UnixTime::from_secs(NOW)).verdict, expected);
     }
 }
+
+#[test]
+fn without_a_peer_entry_each_listener_is_judged_and_none_is_to_be_opened() {
+    let caller = worker("web-1", "db-2", true, SAME, Vec::new());
+    let mut server = worker("db-1", "web-1", false, SAME, Vec::new());
+    let Known::Node { report, .. } = &mut server else { unreachable!() };
+    let endpoints = &mut report.traffic.as_mut().unwrap().endpoints;
+    let mut closed =
+        v1::Endpoint { name: "metrics".into(), address: "10.0.0.1:9745".into(), ..endpoints[0].clone() };
+    closed.settings.as_mut().unwrap().without_sessions = false;
+    endpoints.push(closed);
+    let reach = explain(&caller, &server, UnixTime::from_secs(NOW));
+    let of = |about: &str| {
+        Vec::from_iter(
+            reach
+                .steps
+                .iter()
+                .filter(|step| step.about == about)
+                .map(|step| (step.verdict, step.hint.is_some())),
+        )
+    };
+    assert_eq!((of("peer"), of("allow")), (vec![(No, true)], vec![(Yes, false), (No, false)]));
+    assert!(reach.summary.starts_with("db-1 allows web-1 at `db`, but"), "{reach:?}");
+}
+
+#[test]
+fn a_caller_at_the_wrong_port_is_sent_to_the_listener_that_allows_it() {
+    let caller = worker("web-1", "db-1", true, SAME, Vec::new());
+    for (name, offers_opening) in [("db", false), ("sql", true)] {
+        let mut server = worker("db-1", "web-1", false, SAME, Vec::new());
+        let Known::Node { report, .. } = &mut server else { unreachable!() };
+        let endpoints = &mut report.traffic.as_mut().unwrap().endpoints;
+        endpoints.push(v1::Endpoint {
+            name: name.into(),
+            address: "10.0.0.1:6432".into(),
+            ..endpoints[0].clone()
+        });
+        endpoints[0].name = "admin".into();
+        endpoints[0].allow.as_mut().unwrap().combines = true;
+        let steps = explain(&caller, &server, UnixTime::from_secs(NOW)).steps;
+        let hint = steps.into_iter().find(|step| step.about == "allow").unwrap().hint.unwrap();
+        assert!(hint.starts_with(&format!("listener `{name}` at 10.0.0.1:6432 allows web-1")), "{hint}");
+        assert_eq!(hint.contains("`admin`"), offers_opening, "{hint}");
+    }
+}
+
+#[test]
+fn a_dead_service_is_named_with_its_address_and_its_setting() {
+    let mut link = failure(3107, NOW);
+    link.failures[0]
+        .why
+        .as_mut()
+        .unwrap()
+        .facts
+        .push(v1::Fact { label: "address".into(), value: "127.0.0.1:5432".into() });
+    let caller = worker("web-1", "db-1", true, SAME, Vec::new());
+    let reach = explain(&caller, &worker("db-1", "web-1", false, SAME, vec![link]), UnixTime::from_secs(NOW));
+    let hint = reach.steps.last().unwrap().hint.as_deref().unwrap();
+    assert!(hint.contains("127.0.0.1:5432") && hint.contains("`forward` of listener `db`"), "{hint}");
+}

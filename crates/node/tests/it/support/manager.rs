@@ -274,6 +274,13 @@ impl v1::node_server::Node for Calls {
         self.credentials(&name, &request.into_inner().csr).map(Response::new)
     }
 
+    async fn metrics_targets(
+        &self,
+        _: Request<v1::MetricsTargetsRequest>,
+    ) -> Result<Response<v1::MetricsTargetList>, Status> {
+        Err(Status::unimplemented("this manager lists no targets"))
+    }
+
     async fn certify(&self, _: Request<v1::CertifyRequest>) -> Result<Response<v1::Certified>, Status> {
         Err(Status::unimplemented("this manager certifies only nodes"))
     }

@@ -6,7 +6,7 @@ use certus_ca::{
 };
 use certus_pki::TokenId;
 
-type Facts = Vec<(&'static str, String)>;
+pub(super) type Facts = Vec<(&'static str, String)>;
 
 /// Returns the name of an event, and its facts.
 pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
@@ -187,6 +187,12 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             };
             (name, [facts, list("incidents", incidents.iter())].concat())
         }
+        LifeCycleEvent::CertRevoked { cert, reason, node, names } => {
+            let (name, facts) = super::describe(&Event::CertRevoked { cert: *cert, reason: *reason });
+            (name, [owner(node, names), facts].concat())
+        }
+        LifeCycleEvent::RootKeyDeleted => ("root_key_deleted", Vec::new()),
+        LifeCycleEvent::NodesRevoked { nodes } => ("nodes_revoked", list("nodes", nodes.iter())),
         LifeCycleEvent::BackupMade => ("backup_made", Vec::new()),
         LifeCycleEvent::CallRefused { call, why } => {
             ("call_refused", vec![("call", call.clone()), ("why", why.clone())])
@@ -207,6 +213,11 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             ("root_rotation_finish_requested", vec![("root", root.to_string())])
         }
     }
+}
+
+/// Returns the facts about the owner of a certificate.
+pub(super) fn owner(node: &Option<certus_pki::SpiffeId>, names: &[String]) -> Facts {
+    [fact("node", node), list("name", names.iter())].concat()
 }
 
 fn party(target: &BlockTarget) -> Facts {

@@ -170,7 +170,7 @@ fn first_connected(connected: Connected, epoch: Epoch) -> Vec<v1::Presence> {
         });
     }
     let first = all.into_iter().take(NAMED_MAX).map(Arc::unwrap_or_clone);
-    first.map(|one| v1::Presence { dependents: None, gaps: None, ..one }).collect()
+    first.map(|one| v1::Presence { dependents: None, gaps: None, metrics: None, ..one }).collect()
 }
 
 fn root_state(

@@ -47,7 +47,7 @@ impl Cluster {
     /// Returns the rules of the workloads with this prefix, and the failures that workers report.
     pub(super) async fn workloads_with_failures(&self, prefix: &str) -> Result<v1::WorkloadList, Status> {
         let mut rules = self.context.state.scan(|view| certus_ca::workload_rules(view, None))?;
-        rules.retain(|rule| rule.workload.as_str().starts_with(prefix));
+        rules.retain(|rule| rule.workload.as_str().to_lowercase().starts_with(&prefix.to_lowercase()));
         let mut list = self.workloads(rules)?;
         if list.rules.is_empty() {
             return Ok(list);

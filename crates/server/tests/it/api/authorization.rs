@@ -173,6 +173,7 @@ fn effect(call: &str) -> Effect {
         | "Bootstrap/Login"
         | "Bootstrap/Admit"
         | "Bootstrap/ListProviders"
+        | "Node/MetricsTargets"
         | "Bootstrap/RedeemCode"
         | "Bootstrap/GiveWay"
         | "Bootstrap/ReturnJournal"

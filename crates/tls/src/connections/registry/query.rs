@@ -118,4 +118,23 @@ impl Registry {
         });
         rejected.collect()
     }
+
+    /// Returns the recent callers that the `current` bundle of `scope` accepts, each with the reason for which `next` would not.
+    pub(crate) fn shadow_recent(
+        &self,
+        scope: Scope,
+        [current, next]: [&Bundle; 2],
+        now: UnixTime,
+    ) -> Vec<(ConnectionInfo, Option<Rejection>)> {
+        let recent =
+            self.recent_callers(now).into_iter().filter(|(_, rules)| rules.scope.roots == scope.roots);
+        let judged = recent.filter_map(|(connection, rules)| {
+            let (_, chain) = connection.newest_peer()?;
+            let at = now.min(connection.deadline());
+            let verify = |bundle| untrusted::trust_query(&connection, &rules, bundle, at).verify(&chain);
+            verify(current).ok()?;
+            Some((connection.info(), verify(next).err()))
+        });
+        judged.collect()
+    }
 }

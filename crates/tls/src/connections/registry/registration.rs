@@ -41,7 +41,9 @@ impl Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         if let Some(registry) = &self.registry {
-            registry.inner.lock().remove(self.connection.id);
+            let mut inner = registry.inner.lock();
+            inner.remove(self.connection.id);
+            inner.remember(&self.connection);
         }
         if let Some(outer) = &self.outer {
             outer.remove_inner_session();

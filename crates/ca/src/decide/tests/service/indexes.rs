@@ -58,7 +58,7 @@ fn an_upgraded_cluster_finds_the_same_certificates_before_and_after_its_migratio
         ] {
             assert_eq!(meant_by(&services, name), expected, "{name}");
         }
-        for (prefix, expected) in [("", 3), ("db", 1), ("A", 1), ("a", 0), ("web.apps.internal", 1), ("x", 0)]
+        for (prefix, expected) in [("", 3), ("db", 1), ("A", 1), ("a", 1), ("web.apps.internal", 1), ("x", 0)]
         {
             let live_at = Some(services.world.now);
             let filter = ServiceCertFilter { live_at, prefix: prefix.to_owned(), ..Default::default() };

@@ -51,7 +51,9 @@ fn all_certificates_with_a_name_are_revoked_in_one_revision() {
         assert_eq!(open_service_account(store, &account).unwrap().is_err(), ends_account);
         let mut audited = Vec::new();
         audit::each_change(store, |record| {
-            if let Event::CertRevoked { cert, .. } = record.event {
+            if let Event::CertRevoked { cert, .. }
+            | Event::LifeCycle(crate::LifeCycleEvent::CertRevoked { cert, .. }) = record.event
+            {
                 audited.push(cert);
             }
         })

@@ -40,7 +40,11 @@ pub(crate) fn run(context: &Context, list: &List) -> Result<Exit, Diagnostic> {
     let before = list.expiring.map(|within| now.plus(within));
     let wanted = |(issued, status): &(&Issued, CertStatus)| {
         let named = list.node.as_deref().is_none_or(|node| issued.name == node);
-        let begins = list.prefix.as_deref().is_none_or(|prefix| issued.name.starts_with(prefix));
+        let begins = list
+            .prefix
+            .as_ref()
+            .is_none_or(|prefix| issued.name.to_lowercase().starts_with(&prefix.to_lowercase()))
+            && list.name.as_ref().is_none_or(|name| issued.name.to_lowercase() == name.to_lowercase());
         let expires_soon = before.is_none_or(|before| issued.not_after < before);
         let state = match list.revoked {
             true => *status == CertStatus::Revoked,

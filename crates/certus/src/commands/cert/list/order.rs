@@ -129,6 +129,7 @@ pub(super) fn selection(list: &List) -> Certs {
         role: list.role.map(|role| role.to_string()),
         issuer: list.issuer.clone(),
         prefix: list.prefix.clone(),
+        name: list.name.clone(),
         expiring: list.expiring,
         expiring_after: list.expiring_after,
         revoked: list.revoked,

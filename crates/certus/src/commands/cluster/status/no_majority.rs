@@ -42,9 +42,13 @@ pub(super) async fn run(
         healthy: false,
     };
     context.terminal.report(&report, || {
-        let mut lines = vec![format!("critical   {}", why.message)];
+        let mut lines = vec![format!("critical   {} ({})", why.message, why.code)];
         let facts = why.facts.iter().map(|(label, value)| format!("{}: {value}", shown_label(label)));
-        lines.extend(facts.chain(why.hint.clone()).map(|detail| format!("           {detail}")));
+        lines.extend(
+            facts
+                .chain(why.hint.iter().map(|hint| format!("hint: {hint}")))
+                .map(|detail| format!("           {detail}")),
+        );
         lines.push(format!("cluster    {}", report.cluster));
         for v1::Manager { node, address, away, .. } in &managers {
             lines.push(format!(

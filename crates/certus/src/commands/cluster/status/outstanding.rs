@@ -100,65 +100,12 @@ pub(super) fn retiring(status: &v1::ClusterStatus, now: UnixTime) -> impl Iterat
     })
 }
 
-/// Formats the pending actions other than retiring issuers, as labels and values.
-pub(super) fn text(outstanding: &v1::Outstanding) -> Vec<(&'static str, String)> {
-    let line = |label, names: &Option<v1::Names>, noun: &str, what: &str, next: &str| {
-        let names = names.as_ref().filter(|names| names.count > 0)?;
-        let shown = &names.names[..names.names.len().min(NAMED_MAX)];
-        let more = if names.count > shown.len() as u64 { ", …" } else { "" };
-        Some((label, format!("{} {what} ({}{more}): {next}", count(names.count, noun), shown.join(", "))))
-    };
-    let lines = [
-        line(
-            "rotation",
-            &outstanding.finish_waits_for,
-            "certificate",
-            "below the previous root",
-            "the rotation waits until they are replaced. Revoke each that is unused, or manually issued and replaced: certus cert revoke SERIAL (certus cert list --services)",
-        ),
-        line(
-            "CRLs",
-            &outstanding.lists_awaited,
-            "worker",
-            "whose applications have not loaded the CRL of a new CA",
-            "if that lasts, fix the `certificates` entries that fail there",
-        ),
-        line(
-            "CRLs",
-            &outstanding.adopted_lists_due,
-            "imported CA",
-            "without a current CRL",
-            "certus cluster crl --add FILE publishes a new one",
-        ),
-        line(
-            "overdue",
-            &outstanding.overdue_services,
-            "application certificate",
-            "not renewed in time",
-            "certus cert list --services --all",
-        ),
-        line(
-            "suspended",
-            &outstanding.suspended_accounts,
-            "ACME account",
-            "that cannot get certificates",
-            "certus acme confirm",
-        ),
-        line(
-            "suspended",
-            &outstanding.suspended_rules,
-            "workload rule",
-            "that cannot get certificates",
-            "certus workload list",
-        ),
-        line(
-            "suspended",
-            &outstanding.suspended_admission_rules,
-            "join rule",
-            "by which nobody can join or renew",
-            "certus admit list",
-        ),
-        line("waiting", &outstanding.approvals, "request", "for approval", "certus approve"),
-    ];
-    lines.into_iter().flatten().collect()
+/// Formats the certificates that a root rotation waits for.
+pub(super) fn rotation_text(status: &v1::ClusterStatus) -> Option<(&'static str, String)> {
+    let names = status.outstanding.as_ref()?.finish_waits_for.as_ref().filter(|names| names.count > 0)?;
+    let shown = &names.names[..names.names.len().min(NAMED_MAX)];
+    let more = if names.count > shown.len() as u64 { ", …" } else { "" };
+    let next = "the rotation waits until they are replaced. Revoke each that is unused, or manually issued and replaced: certus cert revoke SERIAL (certus cert list --services)";
+    let certs = count(names.count, "certificate");
+    Some(("rotation", format!("{certs} below the previous root ({}{more}): {next}", shown.join(", "))))
 }

@@ -33,8 +33,8 @@ pub(crate) async fn run(context: &Context, start: &StartAgent) -> Result<Exit, D
         agent = agent.name(name.to_string());
     }
     let agent = super::configure(agent, &start.daemon, &source, &config)?;
-    let starting = async {
-        let node = agent.start().await?;
+    let starting = async |requests| {
+        let node = agent.reloads(requests).start().await?;
         // Only the id goes to standard output: others need it as the `id` of their peers.
         let id = node.agent_id().to_string();
         context.terminal.announce(&serde_json::json!({ "id": id }), &id);

@@ -14,6 +14,7 @@ use certus_server::{Manager, ManagerOptions};
 pub(crate) async fn run(context: &Context, start: StartManager) -> Result<Exit, Diagnostic> {
     let mut options = ManagerOptions::new(context.data_dir(start.daemon.data_dir.clone(), "manager")?);
     options.admin_ports = start.daemon.admin_ports();
+    options.metrics_tls = start.metrics.port();
     options.listen = start.listen;
     options.advertise = start.advertise;
     options.issuer_key = start.issuer_key;

@@ -37,10 +37,11 @@ pub(crate) async fn run(context: &Context, start: &StartWorker) -> Result<Exit, 
     let (succession, store) = super::succession(&data_dir, &start.proxy).await?;
     let worker = with_identity(context, start, id, &config, succession.dir())?
         .succession(Some(succession))
+        .metrics_tls(start.metrics.port())
         .publish(config.publish.clone())
         .delivery(start.delivery_dir.clone(), certus_checks::probe::for_checks());
     let worker = super::configure(worker, &start.daemon, &source, &config)?;
-    super::run(worker.start(), store, &source, config).await
+    super::run(async |requests| worker.reloads(requests).start().await, store, &source, config).await
 }
 
 /// Returns a builder with the worker's id, and its way to join.

@@ -158,7 +158,7 @@ fn an_operator_renews_early_and_keeps_her_grant_after_the_expiry() {
     let asker = world.daemon(&["--home", "ann", "login"]);
     until("she asks", || !waiting(&world).is_empty(), || asker.log());
     let status = world.run(&["cluster", "status"]).ok().stdout;
-    assert!(status.contains("1 request for approval (client/ann)"), "{status}");
+    assert!(status.contains("the request of client/ann waits for approval"), "{status}");
     world.run(&["approve", "ann", "--yes"]).failed(2, "CT-5101");
     let key = waiting(&world)[0]["key_hash"].as_str().unwrap()[..8].to_owned();
     world.run(&["approve", "ann", "--key", &key, "--yes"]).ok();

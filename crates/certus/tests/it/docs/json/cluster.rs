@@ -96,6 +96,7 @@ pub(super) fn nodes(book: &Book) {
     ask("certus cluster set", &["cluster", "set", "--notify-file", "webhook"]);
     world.run(&["cert", "ca", "--cn", "Another", "-o", "another"]).ok();
     ask("certus node shadow", &["node", "shadow", "--bundle", "another/ca.crt", "--data-dir", "web-1"]);
+    ask("certus node reload", &["node", "reload", "--data-dir", "web-1"]);
     world.write("none.yaml", "listeners: []\n");
     ask("certus node shadow", &["node", "shadow", "--config", "none.yaml", "--data-dir", "web-1"]);
 

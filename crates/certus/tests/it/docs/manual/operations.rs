@@ -31,7 +31,7 @@ fn the_configurations_of_other_pages_pass_the_check() {
     reader.create_files();
     reader.output_of("certus cert agent public --dns www.example.org --ca tls");
     let mut configs = blocks_from(CONFIGURATION, "### `allow`", "yaml");
-    configs.extend([block_with(WORKERS, "token_file:"), block_with("docs/observing.md", "name: metrics")]);
+    configs.push(block_with(WORKERS, "token_file:"));
     // A part of a worker's file.
     configs.push(format!("managers: [certus:7443]\n{}", block_with("docs/kubernetes.md", "id: by-name")));
     configs.push(block_with("README.md", "listeners:"));
