@@ -44,6 +44,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Node/Certify", Repeat::Freely),
     // What is on record already is skipped.
     ("/certus.v1.Node/ReturnJournal", Repeat::Freely),
+    ("/certus.v1.Node/MetricsTargets", Repeat::Read),
     ("/certus.v1.Cluster/Status", Repeat::Read),
     ("/certus.v1.Cluster/Bundle", Repeat::Read),
     // A token whose answer was lost is useless and expires by itself.

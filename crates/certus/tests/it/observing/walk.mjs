@@ -44,8 +44,9 @@ context.setDefaultTimeout(90_000);
 const complaints = [];
 // The walk provokes an error in a form. For each picture in Firefox, Playwright injects `body {}`, which has this hash.
 const EXPECTED = /status of 400|sha256-YjaKGiklmzC6wjXA513HAMmzus8VE61XCOT\+SmwNZWA=/;
-context.on("console", (message) => EXPECTED.test(message.text()) || complaints.push(message.text()));
-context.on("weberror", (error) => complaints.push(String(error.error())));
+const complain = (text) => EXPECTED.test(text) || complaints.push(text);
+context.on("console", (message) => complain(message.text()));
+context.on("weberror", (error) => complain(String(error.error())));
 context.on("request", (request) => request.url().startsWith(origin) || complaints.push(request.url()));
 
 // A worker that misses its renewal appears without a reload.
