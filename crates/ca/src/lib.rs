@@ -27,7 +27,6 @@ pub use certus_subjects::apps::{
     service_cert_of_order, service_certs, service_certs_called, service_certs_meant_by, service_lifetime,
     service_successor, with_any_name, workload_rules,
 };
-pub use certus_subjects::archive;
 pub use certus_subjects::audit::{
     AuditRecord, Event, LifeCycleEvent, ServiceEvent, after_audit_record, audit_end, audit_hash, list_audit,
 };
@@ -36,7 +35,7 @@ pub use certus_subjects::blocks::{
     clients_with_address, has_lost_id, last_absence, last_shown, list_blocks, name_source, name_sources,
     required_claims, rule_without_complete_logins, unmatched_addresses,
 };
-pub use certus_subjects::checklist::ends_urls;
+pub use certus_subjects::checklist::{Task, ends_urls, open_tasks};
 pub use certus_subjects::cluster::{
     ClusterState, Deltas, NEWEST_STORE_FORMAT, PublicUrls, RestoredCopy, cluster_state, deltas_since, epoch,
     features, had_expired, last_backup, public_url, restored_copy, revision, roots_changed_since,
@@ -86,6 +85,7 @@ pub use certus_subjects::tokens::{
     TokenOptions, TokenRecord, handed_over_to, list_tokens, names_of_token, open_tokens, plan_token,
     service_token, service_tokens, terms, token, token_names, token_options,
 };
+pub use certus_subjects::{access, archive};
 pub use certus_subjects::{journal, limits, store};
 
 pub use command::amendment::Amendment;

@@ -157,6 +157,8 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         Command::Csr(CsrCommand::Create(create)) => csr::create::run(context, create).await,
         Command::Csr(CsrCommand::Info(info)) => csr::info::run(context, info).await,
         Command::Acme(command) => acme::run(context, command).await,
+        Command::Apply(apply) => cluster::apply::run(context, &apply).await,
+        Command::Access(command) => cluster::access::run(context, command).await,
         Command::Service(command) => node::service::run(context, command).await,
         Command::Workload(command) => workload::run(context, command).await,
         Command::Admit(command) => admit::run(context, command).await,

@@ -45,6 +45,7 @@ pub use cert::offline::{
 };
 pub use cert::renew::Renew;
 pub use cert::{CertCommand, Info, List, Revoke, Rotate, Selection, SortOrder};
+pub use cluster::access::{AccessCommand, Apply};
 pub use cluster::backup::{Backup, Recover, Restore};
 pub use cluster::operators::{Operators, OperatorsCommand, SetPolicy};
 pub use cluster::{
@@ -176,6 +177,12 @@ pub enum Command {
     /// List the services of a cluster, and show their replicas and callers
     #[command(subcommand, arg_required_else_help = true)]
     Service(ServiceCommand),
+    /// Make the cluster's access rules match a file
+    #[command(arg_required_else_help = true)]
+    Apply(Apply),
+    /// List who may call which service, and suggest rules for the traffic
+    #[command(subcommand, arg_required_else_help = true)]
+    Access(AccessCommand),
     /// Allow, forbid and list the workloads that get SPIFFE certificates from workers
     #[command(subcommand, arg_required_else_help = true)]
     Workload(WorkloadCommand),

@@ -1,5 +1,6 @@
 //! The client for the managers' API, with this user's identity. One method for each call.
 
+mod access;
 mod events;
 mod hurried;
 mod reports;

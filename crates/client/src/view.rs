@@ -2,6 +2,7 @@
 //!
 //! Functions of replies and the time: no calls, no output. [`judgement`] decides each state, and the others show it.
 
+pub mod access;
 pub mod alarms;
 pub mod audit;
 pub mod blocks;

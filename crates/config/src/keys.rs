@@ -416,7 +416,7 @@ sections! {
         /// ALPN protocols of the service, the preferred one first; `tcp` only
         alpn: Option<Tree> = "`http/1.1`, `h2`", || one_or_more(&text());
         /// who may connect
-        allow: Option<Tree> = "with `forward` nobody, else everybody", || section("allow");
+        allow: Option<Tree> = "with `service` the cluster's access rules, with `forward` nobody, else everybody", || section("allow");
         /// bearer tokens that are accepted instead of certificates; with `mtls: false`, not over `tcp`
         bearer: Option<RawBearer> = "none", || section("bearer");
         /// no TLS here, because a proxy in front terminates it; not with `tls`, not with `quic`

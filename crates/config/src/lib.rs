@@ -5,6 +5,7 @@
 
 mod checks;
 mod choices;
+pub mod cluster_file;
 mod doc;
 mod expand;
 pub mod hosts;
@@ -130,7 +131,7 @@ impl Config {
         overrides: Overrides,
     ) -> Result<Config, Diagnostic> {
         let reader = Reader { text, path, lookup, files: RefCell::default() };
-        let raw = reader.document()?;
+        let raw = reader.document::<RawConfig>()?;
         let is_blank = raw.is_none();
         let config = reader.config(&raw.unwrap_or_default(), overrides)?;
         Ok(Config { is_blank, ..config })
@@ -152,7 +153,7 @@ pub fn parse_plan(
 ) -> Result<Plan, Diagnostic> {
     let text = utf8_text(bytes, path)?;
     let reader = Reader { text: &text, path, lookup, files: RefCell::default() };
-    let raw = reader.document()?.unwrap_or_default();
+    let raw = reader.document::<RawConfig>()?.unwrap_or_default();
     let mut plan = Plan::default();
     plan.certificates = reader.certificates(&raw)?;
     plan.publish = raw.publish.as_ref().map(|raw| reader.publish(raw)).transpose()?;
@@ -198,7 +199,7 @@ fn utf8_text(bytes: &[u8], path: &Path) -> Result<Zeroizing<String>, Diagnostic>
 
 impl Reader<'_> {
     /// Parses the YAML. Returns `None` if the document is empty.
-    fn document(&self) -> Result<Option<RawConfig>, Diagnostic> {
+    fn document<D: serde::de::DeserializeOwned>(&self) -> Result<Option<D>, Diagnostic> {
         let options = serde_saphyr::options! {
             with_snippet: false,
             budget: serde_saphyr::budget! { max_depth: NESTING_MAX },

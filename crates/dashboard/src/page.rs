@@ -11,10 +11,11 @@ pub(crate) use cell::{Cell, Field, Form, Style, Tone};
 pub(crate) use message::{Message, facts_of};
 
 /// The navigation.
-pub(crate) const SECTIONS: [(&str, &str); 12] = [
+pub(crate) const SECTIONS: [(&str, &str); 13] = [
     ("/", "Overview"),
     ("/map", "Map"),
     ("/explain", "Explain"),
+    ("/access", "Access"),
     ("/nodes", "Nodes"),
     ("/certs", "Certificates"),
     ("/workloads", "Workloads"),

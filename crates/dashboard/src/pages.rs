@@ -1,5 +1,6 @@
 //! The pages that only read, one file each.
 
+mod access;
 mod audit;
 mod certs;
 pub(crate) mod connections;
@@ -29,6 +30,7 @@ pub(crate) async fn show(visit: &Visit) -> Result<Option<Page>, Diagnostic> {
         "/certs" => certs::list(visit).await,
         "/tokens" => tokens::tokens(visit).await,
         "/accounts" => tokens::accounts(visit).await,
+        "/access" => access::list(visit).await,
         "/rules" => rules::list(visit).await,
         "/workloads" => workloads::list(visit).await,
         "/search" => search::show(visit).await,

@@ -26,6 +26,7 @@ use crate::error::ProxyError;
 use crate::links::Links;
 use crate::plaintext_clients::PlaintextClients;
 use crate::postgres_sessions::PostgresSessions;
+use crate::spec::access::Access;
 use crate::tokens::SharedKeys;
 
 /// The ALPN protocol of a stream without an end-to-end session.
@@ -68,6 +69,8 @@ pub struct ProxyContext {
     pub(crate) links: Arc<Links>,
     /// The replicas of the services that the peers call.
     pub(crate) directory: Directory,
+    /// The cluster's access rules.
+    pub(crate) access: Access,
     /// The state that the listeners with `health` share.
     pub(crate) availability: Arc<Availability>,
     /// The tasks of dialed HTTP/2 connections, which still send data after their streams have ended.
@@ -78,6 +81,7 @@ impl ProxyContext {
     /// Creates a context with the node's own credentials, and without a key for end-to-end sessions.
     pub fn new(own: Credentials, metrics: Metrics) -> ProxyContext {
         let failures = Failures::new(own.clock().clone());
+        let links = Arc::<Links>::default();
         let clear = PlaintextClients::new(own.clock().clone(), metrics.clone());
         let wallet = CredentialStore::new(own).with_trail(failures.trail().clone());
         let stale = StaleGate::default();
@@ -93,8 +97,9 @@ impl ProxyContext {
             inherited,
             bearer_keys: SharedKeys::default(),
             postgres_sessions: PostgresSessions::default(),
-            links: Arc::default(),
+            links: links.clone(),
             directory: Directory::default(),
+            access: Access::new(links),
             availability: Arc::default(),
             h2_drivers: TaskTracker::new(),
         }

@@ -29,3 +29,5 @@ pub mod stream;
 mod tokens;
 pub mod traffic;
 pub mod validate;
+
+pub use spec::access::Access;

@@ -16,6 +16,7 @@ use crate::dialer::outbound::Outbound;
 use crate::error::ProxyError;
 use crate::listener::inbound::Inbound;
 use crate::running::{Proxy, Running};
+use crate::spec::access::Access;
 use crate::spec::{ListenerSpec, PeerSpec, Transport};
 
 /// The effect that another configuration would have on open connections.
@@ -41,6 +42,7 @@ pub struct LiveEndpoints {
     history: ListHistory,
     /// The node's credentials in force, whose registry has the connections.
     running: Credentials,
+    access: Access,
 }
 
 /// Each live endpoint with the one that would replace it, if any.
@@ -72,6 +74,7 @@ impl Proxy {
             issued,
             history,
             running,
+            access: self.context.access.clone(),
         }
     }
 }
@@ -116,7 +119,7 @@ impl LiveEndpoints {
             let compare = |known: &Inbound| Match::of_listener(&known.spec, spec);
             let Some((index, _)) = best_match(currents(&self.listeners), &used, compare) else { continue };
             used.push(index);
-            let server = Arc::new(Inbound::server(spec, credentials));
+            let server = Arc::new(Inbound::server(&self.access.resolved(spec), credentials));
             let next = NextListener { server, transport: spec.transport };
             let live = self.listeners[index].iter();
             comparison.listeners.extend(live.map(|endpoint| (endpoint.clone(), Some(next.clone()))));

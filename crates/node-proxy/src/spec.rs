@@ -1,5 +1,6 @@
 //! The checked options of nodes, listeners and peers.
 
+pub(crate) mod access;
 mod replicas;
 mod staleness;
 
@@ -237,6 +238,8 @@ pub struct ListenerSpec {
     pub alpn: Vec<String>,
     /// The clients that may connect.
     pub allow: Allow,
+    /// With `service`, the cluster's access rules of that service replace `allow`.
+    pub follows_rules: bool,
     /// The bearer tokens that are accepted instead of certificates; not over `tcp`, which has no place for
     /// them.
     pub bearer: Option<BearerSpec>,
@@ -301,6 +304,7 @@ impl ListenerSpec {
             forward_from: None,
             alpn: Vec::new(),
             allow,
+            follows_rules: false,
             bearer: None,
             tls: TlsSpec::cluster(),
             acme: None,

@@ -22,6 +22,7 @@ use crate::dialer::dial::party_of;
 use crate::dialer::entries::Entry;
 use crate::listener::inbound::Inbound;
 use crate::running::Proxy;
+use crate::spec::access::followed;
 use crate::spec::{E2e, Mtls, TlsSpec, Transport};
 
 /// The name of the dialer by which a node calls its managers.
@@ -68,6 +69,12 @@ pub async fn publish(
 }
 
 impl Proxy {
+    /// Returns the place of the cluster's access rules.
+    #[doc(hidden)]
+    pub fn access(&self) -> crate::Access {
+        self.context.access.clone()
+    }
+
     fn traffic(&self, since: UnixTime) -> v1::Traffic {
         let inbound: Vec<_> =
             self.listeners.iter().map(|running| (running.current.get(), running.bound)).collect();
@@ -129,11 +136,17 @@ fn count(link: &mut v1::Link, cert: Option<CertId>, kept_by: Option<String>) {
     }
 }
 
-fn of_listener(Inbound { spec, since, health, .. }: &Inbound, bound: Option<String>) -> v1::Endpoint {
+fn of_listener(
+    Inbound { spec, since, health, context, .. }: &Inbound,
+    bound: Option<String>,
+) -> v1::Endpoint {
+    let since = context.access.changed_at(spec).map_or(*since, |changed_at| changed_at.max(*since));
+    let spec = &context.access.resolved(spec);
     let allow = if spec.bearer.is_some() { spec.allow.requiring_tokens() } else { spec.allow.clone() };
     let (endpoint, settings) = of_tls(&spec.tls);
     let settings = v1::EndpointSettings {
         since: since.secs(),
+        follows_rules: followed(spec).is_some(),
         carries_data: spec.forward.is_some(),
         // With a query, it matches no request.
         path: path_of(spec.transport, &spec.path) + if spec.path.contains('?') { "?" } else { "" },

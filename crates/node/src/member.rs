@@ -1,6 +1,7 @@
 //! A node as a member of its cluster: enrolment, renewal, the watch of the managers, and recovery after a
 //! refusal.
 
+pub(crate) mod access;
 mod backlog;
 pub(crate) mod credential_task;
 pub(crate) mod dependents;

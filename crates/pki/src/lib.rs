@@ -82,6 +82,8 @@ pub use names::service::{ServiceName, ServiceNameError};
 pub use names::subject::Subject;
 pub use requests::csr::Csr;
 pub use requests::csr_policy::{Claims, NamePattern, NamePolicy, Request};
+#[doc(hidden)]
+pub use trust::accept::access::{self, AccessChange, AccessRule, AccessRules};
 pub use trust::accept::{AcceptPolicy, AgentProof, Allow, Caller, KeyPolicy, Verdict};
 pub use trust::bundle::{Bundle, Change, Delta, Directive, Epoch, IssuerRef, KeptTrust, Lineage, Root};
 pub use trust::endpoint_url::EndpointUrl;

@@ -13,6 +13,7 @@ pub mod store;
 pub mod tables;
 
 // The subjects.
+pub mod access;
 pub mod apps;
 pub mod archive;
 pub mod blocks;
@@ -31,6 +32,7 @@ pub mod tokens;
 /// Returns every kind of row.
 pub fn declared_rows() -> impl Iterator<Item = tables::Declared> {
     let subjects = [
+        access::DECLARED,
         apps::DECLARED,
         archive::DECLARED,
         audit::DECLARED,

@@ -3,6 +3,7 @@
 //!
 //! All data from the network is validated here, by `TryFrom` or a conversion function.
 
+pub mod access;
 mod bundle;
 mod convert;
 pub mod directory;
@@ -186,6 +187,9 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/ListServices",
     "/certus.v1.Cluster/Drain",
     "/certus.v1.Cluster/SearchArchive",
+    "/certus.v1.Cluster/ListAccess",
+    "/certus.v1.Cluster/Plan",
+    "/certus.v1.Cluster/Apply",
     "/certus.v1.Quorum/Replicate",
     "/certus.v1.Quorum/Snapshot",
     "/certus.v1.Quorum/Propose",
@@ -207,6 +211,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Quorum/FollowDirectory",
     "/certus.v1.Quorum/DrainHere",
     "/certus.v1.Quorum/ReadSegment",
+    "/certus.v1.Quorum/ListenersHere",
 ];
 
 #[cfg(test)]

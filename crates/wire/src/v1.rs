@@ -557,7 +557,7 @@ pub struct WatchUpdate {
     /// In a heartbeat: the new `heard_at` of the node's journal.
     #[prost(int64, optional, tag = "11")]
     pub complete_at: ::core::option::Option<i64>,
-    #[prost(oneof = "watch_update::Kind", tags = "1, 2, 3, 4, 7, 9, 10, 12, 13")]
+    #[prost(oneof = "watch_update::Kind", tags = "1, 2, 3, 4, 7, 9, 10, 12, 13, 14")]
     pub kind: ::core::option::Option<watch_update::Kind>,
 }
 /// Nested message and enum types in `WatchUpdate`.
@@ -590,6 +590,9 @@ pub mod watch_update {
         /// An operator's command.
         #[prost(message, tag = "13")]
         Drain(super::DrainRequest),
+        /// All rules of the services in the worker's certificate: at the start, and before the delta of each `apply`.
+        #[prost(message, tag = "14")]
+        Access(super::AccessRules),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2939,6 +2942,9 @@ pub struct EndpointSettings {
     pub service: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "16")]
     pub down: ::core::option::Option<Explanation>,
+    /// Listeners: true if `allow` comes from the cluster's access rules.
+    #[prost(bool, tag = "17")]
+    pub follows_rules: bool,
 }
 /// A condition of `allow`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4130,6 +4136,146 @@ pub struct DrainReply {
     #[prost(bool, tag = "1")]
     pub is_sent: bool,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccessRule {
+    /// The name of a service.
+    #[prost(string, tag = "1")]
+    pub to: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub from: ::core::option::Option<Condition>,
+    #[prost(int64, optional, tag = "3")]
+    pub until: ::core::option::Option<i64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccessRules {
+    #[prost(message, repeated, tag = "1")]
+    pub rules: ::prost::alloc::vec::Vec<AccessRule>,
+    /// The epoch of the last `apply`. Before the first one, a worker gets the current epoch.
+    #[prost(message, optional, tag = "2")]
+    pub version: ::core::option::Option<Epoch>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListAccessRequest {
+    /// Only this service; empty for all.
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    /// Asks for `suggested` instead of `listeners`.
+    #[prost(bool, tag = "2")]
+    pub suggest: bool,
+    /// Asks for neither.
+    #[prost(bool, tag = "3")]
+    pub rules_only: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccessList {
+    #[prost(message, repeated, tag = "1")]
+    pub rules: ::prost::alloc::vec::Vec<AccessRule>,
+    /// True from a restore until the next `apply`: workers get no rules.
+    #[prost(bool, tag = "2")]
+    pub withheld: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub listeners: ::prost::alloc::vec::Vec<ListenerUse>,
+    /// The rules that the reported callers lack.
+    #[prost(message, repeated, tag = "4")]
+    pub suggested: ::prost::alloc::vec::Vec<AccessRule>,
+    /// What the answer leaves out, or cannot know.
+    #[prost(string, repeated, tag = "5")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A part of a cluster's file that fits into a request.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FilePart {
+    #[prost(message, repeated, tag = "1")]
+    pub access: ::prost::alloc::vec::Vec<AccessRule>,
+    /// A stream that ends without such a part is refused.
+    #[prost(bool, tag = "2")]
+    pub is_last: bool,
+    /// In the last part of an Apply: `base` of the plan.
+    #[prost(message, optional, tag = "3")]
+    pub base: ::core::option::Option<Epoch>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FilePlan {
+    /// The version of the rules that were compared.
+    #[prost(message, optional, tag = "1")]
+    pub base: ::core::option::Option<Epoch>,
+    #[prost(message, repeated, tag = "2")]
+    pub changes: ::prost::alloc::vec::Vec<PlannedRule>,
+    #[prost(string, repeated, tag = "3")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of the cluster's rules.
+    #[prost(uint64, tag = "4")]
+    pub rules_before: u64,
+    /// True if the checklist asks for an `apply`, or the rules are withheld, even without `changes`.
+    #[prost(bool, tag = "5")]
+    pub is_due: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlannedRule {
+    #[prost(message, optional, tag = "1")]
+    pub rule: ::core::option::Option<AccessRule>,
+    /// False if it is removed.
+    #[prost(bool, tag = "2")]
+    pub added: bool,
+    /// The reported callers that it shuts out, or that were refused and that it lets in.
+    #[prost(message, repeated, tag = "3")]
+    pub callers: ::prost::alloc::vec::Vec<CallerUse>,
+    /// For a removed rule: the callers of the service that the managers cannot judge.
+    #[prost(string, repeated, tag = "4")]
+    pub unknown: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ApplyReply {
+    #[prost(message, optional, tag = "1")]
+    pub epoch: ::core::option::Option<Epoch>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListenersRequest {
+    /// Only the listeners of these services; empty for all listeners.
+    #[prost(string, repeated, tag = "1")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "2")]
+    pub with_callers: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListenerList {
+    #[prost(message, repeated, tag = "1")]
+    pub listeners: ::prost::alloc::vec::Vec<ListenerUse>,
+    /// The workers whose reports are off, or incomplete.
+    #[prost(string, repeated, tag = "2")]
+    pub unknown: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The listeners of a service that have one name and one `allow`, or one listener without a service.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListenerUse {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub follows_rules: bool,
+    /// What it enforces; missing if that is too long for a report.
+    #[prost(message, optional, tag = "4")]
+    pub allow: ::core::option::Option<Condition>,
+    #[prost(string, repeated, tag = "5")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "6")]
+    pub callers: ::prost::alloc::vec::Vec<CallerUse>,
+}
+/// One caller of the last day.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CallerUse {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub live: u64,
+    /// The time of its last accepted connection; zero if it had none.
+    #[prost(int64, tag = "3")]
+    pub last_at: i64,
+    /// True if `allow` has refused its last attempt.
+    #[prost(bool, tag = "4")]
+    pub refused: bool,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum CertOrder {
@@ -4897,6 +5043,35 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::ArchivedCerts> {
             self.0.unary("/certus.v1.Cluster/SearchArchive", request.into_request())
         }
+        /// The access rules, and the `allow` of the listeners that have their own.
+        pub fn list_access(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListAccessRequest>,
+        ) -> rpc::Reply<'_, super::AccessList> {
+            self.0.unary("/certus.v1.Cluster/ListAccess", request.into_request())
+        }
+        /// Compares a cluster's file with the cluster and its traffic. Changes nothing.
+        pub fn plan(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::FilePart>,
+        ) -> rpc::Reply<'_, super::FilePlan> {
+            self.0
+                .client_streaming(
+                    "/certus.v1.Cluster/Plan",
+                    request.into_streaming_request(),
+                )
+        }
+        /// Makes the cluster match a file, in one change.
+        pub fn apply(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::FilePart>,
+        ) -> rpc::Reply<'_, super::ApplyReply> {
+            self.0
+                .client_streaming(
+                    "/certus.v1.Cluster/Apply",
+                    request.into_streaming_request(),
+                )
+        }
     }
 }
 pub mod cluster_server {
@@ -5147,6 +5322,21 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::SearchArchiveRequest>,
         ) -> Result<tonic::Response<super::ArchivedCerts>, tonic::Status>;
+        /// The access rules, and the `allow` of the listeners that have their own.
+        async fn list_access(
+            &self,
+            request: tonic::Request<super::ListAccessRequest>,
+        ) -> Result<tonic::Response<super::AccessList>, tonic::Status>;
+        /// Compares a cluster's file with the cluster and its traffic. Changes nothing.
+        async fn plan(
+            &self,
+            request: tonic::Request<rpc::Incoming<super::FilePart>>,
+        ) -> Result<tonic::Response<super::FilePlan>, tonic::Status>;
+        /// Makes the cluster match a file, in one change.
+        async fn apply(
+            &self,
+            request: tonic::Request<rpc::Incoming<super::FilePart>>,
+        ) -> Result<tonic::Response<super::ApplyReply>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct ClusterServer {
@@ -5387,6 +5577,21 @@ pub mod cluster_server {
                         |service, request| service.search_archive(request),
                     )
                 }
+                "/certus.v1.Cluster/ListAccess" => {
+                    call.unary(service, |service, request| service.list_access(request))
+                }
+                "/certus.v1.Cluster/Plan" => {
+                    call.client_streaming(
+                        service,
+                        |service, request| service.plan(request),
+                    )
+                }
+                "/certus.v1.Cluster/Apply" => {
+                    call.client_streaming(
+                        service,
+                        |service, request| service.apply(request),
+                    )
+                }
                 _ => call.unimplemented(),
             }
         }
@@ -5578,6 +5783,13 @@ pub mod quorum_client {
         ) -> rpc::Reply<'_, super::ReadSegmentReply> {
             self.0.unary("/certus.v1.Quorum/ReadSegment", request.into_request())
         }
+        /// The listeners of the workers that are connected to this manager.
+        pub fn listeners_here(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListenersRequest>,
+        ) -> rpc::Reply<'_, super::ListenerList> {
+            self.0.unary("/certus.v1.Quorum/ListenersHere", request.into_request())
+        }
     }
 }
 pub mod quorum_server {
@@ -5698,6 +5910,11 @@ pub mod quorum_server {
             &self,
             request: tonic::Request<super::ReadSegmentRequest>,
         ) -> Result<tonic::Response<super::ReadSegmentReply>, tonic::Status>;
+        /// The listeners of the workers that are connected to this manager.
+        async fn listeners_here(
+            &self,
+            request: tonic::Request<super::ListenersRequest>,
+        ) -> Result<tonic::Response<super::ListenerList>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct QuorumServer {
@@ -5808,6 +6025,12 @@ pub mod quorum_server {
                 }
                 "/certus.v1.Quorum/ReadSegment" => {
                     call.unary(service, |service, request| service.read_segment(request))
+                }
+                "/certus.v1.Quorum/ListenersHere" => {
+                    call.unary(
+                        service,
+                        |service, request| service.listeners_here(request),
+                    )
                 }
                 _ => call.unimplemented(),
             }

@@ -329,6 +329,8 @@ pub enum LifeCycleCommand {
     } = 120,
     /// Records that the requester has deleted its copy of the key that decrypts the offline root's key. By a manager.
     ConfirmKeyDeletion { root: Sha256, by: SpiffeId } = 124,
+    /// Changes the access rules, if they still have the version `base`. By an admin.
+    Apply { base: certus_pki::Epoch, access: Vec<certus_pki::AccessChange>, by: SpiffeId } = 125,
     /// Takes a step of the archive. By a manager.
     Archive { step: ArchiveStep, by: SpiffeId } = 123,
     /// Marks a task of the checklist as done. By an admin.

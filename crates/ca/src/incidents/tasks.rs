@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use certus_pki::{Feature, NodeId, Reason, Role, Sha256, SpiffeId, UnixTime};
+use certus_pki::{Feature, Grant, NodeId, Reason, Role, Sha256, SpiffeId, UnixTime};
 use certus_subjects::audit::{self, Event, LifeCycleEvent};
 use certus_subjects::blocks::BlockTarget;
 use certus_subjects::checklist::{self, Cause, Task, ends_urls, open_tasks};
@@ -11,9 +11,9 @@ use certus_subjects::decision::{Abort, ChangeSet, Reply};
 use certus_subjects::issuers::{self};
 use certus_subjects::journal::{self, Withdrawal};
 use certus_subjects::managers::{self, Compromise};
-use certus_subjects::nodes::{Holder, HolderKind};
+use certus_subjects::nodes::{Holder, HolderKind, grant_of};
 use certus_subjects::roots::{self, REVOKED_SIGNATURES, RootRotation, RotateRoot, unneeded_signatures};
-use certus_subjects::{apps, settings, suspensions};
+use certus_subjects::{access, apps, settings, suspensions};
 
 use crate::command::Command;
 use crate::command::life_cycle::LifeCycleCommand;
@@ -77,6 +77,9 @@ pub(crate) fn note_tasks(
             LifeCycleCommand::DoubtRoot { .. } => {
                 checklist::add_tasks(change_set, &Cause::Restore, [Task::ReplaceRoot])
             }
+            LifeCycleCommand::Apply { .. } => {
+                checklist::close_tasks(change_set, |open| open.task == Task::Apply)
+            }
             LifeCycleCommand::BeginDrill { .. } => checklist::close_tasks(change_set, |_| true),
             LifeCycleCommand::RecordBackup { .. } => backup_made(change_set),
             LifeCycleCommand::SetTimeBack { .. } => {
@@ -114,6 +117,11 @@ pub(super) fn operator_compromised(
     traced: &BTreeSet<SpiffeId>,
 ) -> Result<(), Abort> {
     let mut tasks = vec![Task::Review, Task::Backup];
+    let is_admin = grant_of(change_set.view, node)? == Grant::Admin;
+    let applied = access::last_applied(change_set.view)?;
+    tasks.extend(
+        applied.filter(|last| is_admin || last.by == *node || traced.contains(&last.by)).map(|_| Task::Apply),
+    );
     tasks.extend(doubt_revocations(change_set, |by| by == node || traced.contains(by))?);
     tasks.extend(
         settings::webhook(change_set.view)?.filter(|hook| traced.contains(&hook.by)).map(|_| Task::Webhook),
@@ -272,6 +280,7 @@ fn after_theft_of_keys(change_set: &ChangeSet<'_>, had_root: bool) -> Result<Vec
         restore.filter(|restore| change_set.at <= restore.at.plus(lifetime)).map(|_| Task::LostWorkers),
     );
     tasks.extend(settings::webhook(view)?.map(|_| Task::Webhook));
+    tasks.extend(access::last_applied(view)?.map(|_| Task::Apply));
     Ok(tasks)
 }
 
@@ -385,6 +394,7 @@ fn generation_begun(change_set: &mut ChangeSet<'_>, is_restore: bool, by: &Spiff
     let mut lost = managers::all_managers(change_set.view)?;
     lost.retain(|manager| manager.removed_at.is_none() && manager.node != *by);
     let mut tasks = vec![Task::RepeatLost, Task::Backup];
+    tasks.extend(access::last_applied(change_set.view)?.map(|_| Task::Apply));
     if !lost.is_empty() {
         tasks.push(Task::StopLost(lost.iter().map(|manager| manager.node.id.clone()).collect()));
     }

@@ -309,6 +309,7 @@ pub fn checklist(
     list.add_revocation(false)?;
     // The review comes first, because a confirmed rule would serve the attacker's nodes too.
     list.add_tasks(|task| *task == Task::Review);
+    list.add_tasks(|task| *task == Task::Apply);
     list.add_confirmations(outstanding)?;
     // An urgent rotation finishes before applications get their roots.
     let is_undone = list.add_returned_root()?;

@@ -187,6 +187,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
                 Place::Absent("it is `SetTerms` with IP ranges, and has tests of its own")
             }
             LifeCycleCommand::Archive { .. }
+            | LifeCycleCommand::Apply { .. }
             | LifeCycleCommand::ConfirmKeyDeletion { .. }
             | LifeCycleCommand::ShareIssuerKey { .. }
             | LifeCycleCommand::DistrustIssuer { .. } => Place::Absent("it has tests of its own"),

@@ -1,6 +1,8 @@
 //! `certus cluster`: the cluster and its managers' data.
 
+pub(crate) mod access;
 pub(crate) mod adopt;
+pub(crate) mod apply;
 pub(crate) mod audit;
 pub(crate) mod autolock;
 pub(crate) mod backup;

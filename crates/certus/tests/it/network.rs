@@ -1,5 +1,6 @@
 //! Real networks and other people's clients: name servers that fail, bursts, ALPN, replicas, and the host's side of the proxy.
 
+mod access;
 mod backends;
 mod bursts;
 mod clients;

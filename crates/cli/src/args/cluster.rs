@@ -1,5 +1,6 @@
 //! `certus cluster …`.
 
+pub(super) mod access;
 pub(super) mod backup;
 pub(super) mod operators;
 

@@ -109,6 +109,9 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/ListServices", Repeat::Read),
     ("/certus.v1.Cluster/Drain", Repeat::Freely),
     ("/certus.v1.Cluster/SearchArchive", Repeat::Read),
+    ("/certus.v1.Cluster/ListAccess", Repeat::Read),
+    ("/certus.v1.Cluster/Plan", Repeat::Freely),
+    ("/certus.v1.Cluster/Apply", Repeat::Freely),
     // Managers call each other over their own channels (`manager_channel`).
     ("/certus.v1.Quorum/Replicate", Repeat::Never),
     ("/certus.v1.Quorum/Snapshot", Repeat::Never),
@@ -131,6 +134,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Quorum/FollowDirectory", Repeat::Never),
     ("/certus.v1.Quorum/DrainHere", Repeat::Never),
     ("/certus.v1.Quorum/ReadSegment", Repeat::Never),
+    ("/certus.v1.Quorum/ListenersHere", Repeat::Never),
 ];
 
 /// Returns what to do if `call` gets no answer.

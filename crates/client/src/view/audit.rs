@@ -12,6 +12,7 @@ const SERIAL_DIGITS_MIN: usize = 8;
 
 /// The names of all events.
 pub const EVENTS: &[&str] = &[
+    "access_changed",
     "account_changed",
     "account_created",
     "account_deactivated",
@@ -37,6 +38,7 @@ pub const EVENTS: &[&str] = &[
     "data_unconfirmed",
     "drill_begun",
     "feature_used",
+    "file_applied",
     "grant_changed",
     "hand_over_allowed",
     "holders_directed",
@@ -123,14 +125,16 @@ pub fn event_named(typed: &str) -> Result<String, String> {
 /// Returns true if an audit entry is by or about the node, the workload or the certificate with this name. Ignores case.
 pub fn concerns(entry: &v1::AuditEntry, name: &str) -> bool {
     let name = name.trim().to_lowercase();
-    let name = name.strip_prefix("service/").unwrap_or(&name);
+    let name = name.strip_prefix("service/").or(name.strip_prefix("service:")).unwrap_or(&name);
     let in_cluster =
         name.strip_prefix("spiffe://").and_then(|rest| rest.split_once('/')).map(|(_, path)| path);
     let is_hex = name.len() >= SERIAL_DIGITS_MIN && name.bytes().all(|digit| digit.is_ascii_hexdigit());
     let is_named = |text: &str| {
         let text = text.to_lowercase();
-        let bare =
-            ["dns:", "ip:", "email:", "cn="].iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(&text);
+        let bare = ["dns:", "ip:", "email:", "cn=", "service:"]
+            .iter()
+            .find_map(|kind| text.strip_prefix(kind))
+            .unwrap_or(&text);
         (is_hex && bare.starts_with(name))
             || [Some(name), in_cluster].contains(&Some(bare))
             || bare.strip_suffix(name).is_some_and(|start| start.ends_with('/'))
@@ -139,6 +143,7 @@ pub fn concerns(entry: &v1::AuditEntry, name: &str) -> bool {
     let with_role = value("role").zip(value("id")).map(|(role, id)| format!("{role}/{id}"));
     let workload = value("workload").map(|workload| format!("workload/{workload}"));
     let values = entry.facts.iter().flat_map(|fact| fact.value.split(',').map(str::trim));
+    let values = values.map(|value| value.split_once(" until ").map_or(value, |(caller, _)| caller));
     values.chain([entry.by.as_str()]).chain(with_role.as_deref()).chain(workload.as_deref()).any(is_named)
 }
 

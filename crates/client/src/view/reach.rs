@@ -16,8 +16,8 @@ use certus_wire::v1;
 use serde::Serialize;
 
 use pair::Pair;
-pub use party::Known;
 use party::Party;
+pub use party::{Known, peer_of};
 use route::Route;
 pub use verdict::{Step, Verdict};
 

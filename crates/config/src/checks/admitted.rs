@@ -5,6 +5,9 @@ use certus_pki::Allow;
 
 /// Returns a phrase for each group of callers that the listener admits.
 pub fn admitted(listener: &ListenerSpec) -> Vec<String> {
+    if let Some(service) = listener.service.as_ref().filter(|_| listener.follows_rules) {
+        return vec![format!("the callers in `certus access list --to {service}`")];
+    }
     let groups = match effective(listener) {
         Allow::Any(conditions) => conditions,
         condition => vec![condition],

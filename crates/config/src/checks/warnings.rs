@@ -35,7 +35,7 @@ pub fn warnings(config: &Config, now: UnixTime) -> Vec<String> {
 
 fn listener_warnings(listener: &ListenerSpec, now: UnixTime, warnings: &mut Vec<String>) {
     let name = &listener.name;
-    if listener.allow.is_nobody() {
+    if listener.allow.is_nobody() && !listener.follows_rules {
         warnings.push(format!("listener {name} has no `allow`: it refuses all callers"));
     }
     let asks_no_certificate = listener.plaintext || listener.tls.mtls == Mtls::Off;

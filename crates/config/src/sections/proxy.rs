@@ -28,9 +28,10 @@ impl Reader<'_> {
         let raw = &entry.value;
         let forward = raw.forward.as_ref().map(|raw| self.backend(raw)).transpose()?;
         let allow = match (&raw.allow, &forward) {
-            (Some(tree), _) => self.allow(tree)?,
+            (Some(tree), _) => self.allow("allow", tree)?,
             // With `forward`, the default denies all callers. Without it, callers can reach nothing anyway.
             (None, Some(_)) => Allow::Any(Vec::new()),
+            (None, None) if raw.service.is_some() => Allow::Any(Vec::new()),
             (None, None) => Allow::Anyone,
         };
         let service = self.service(raw.service.as_ref(), base)?;
@@ -40,6 +41,7 @@ impl Reader<'_> {
         let mut spec = ListenerSpec {
             name: self.name(raw.name.as_ref())?,
             transport,
+            follows_rules: service.is_some() && raw.allow.is_none(),
             service,
             advertise: self.advertise(raw, &address)?,
             health: self.health(raw)?,
@@ -431,7 +433,7 @@ pub(crate) fn shown_listener(spec: &ListenerSpec, file_has_crl: bool) -> Doc {
         forward: spec.forward.as_ref().map(Doc::text),
         forward_from: spec.forward_from.map(Doc::text),
         alpn: (!spec.alpn.is_empty()).then(|| Doc::List(spec.alpn.iter().map(Doc::text).collect())),
-        allow: Some(allow::shown(&spec.allow)),
+        allow: (!spec.follows_rules).then(|| allow::shown(&spec.allow)),
         bearer: spec.bearer.as_ref().map(bearer::shown),
         plaintext: Some(Doc::Flag(spec.plaintext)),
         tls: (!spec.plaintext).then(|| tls::shown(&spec.tls, true, spec.acme.as_ref(), crl)),

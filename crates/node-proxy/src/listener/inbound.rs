@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Allow, Lifetime, ServiceName, UnixTime, error_code};
+use certus_pki::{Lifetime, ServiceName, UnixTime, error_code};
 use certus_runtime::metrics::Side;
 use certus_runtime::net::listen::HandshakeLimit;
 use certus_runtime::report::audit::ConnectionDetails;
@@ -27,6 +27,7 @@ use crate::listener::proxy_header::{self, Addresses};
 use crate::plaintext_clients::PermissiveListener;
 use crate::replaceable::Replaceable;
 use crate::shutdown::ShutdownSignal;
+use crate::spec::access::{allow_of, followed};
 use crate::spec::{Backend, E2e, ListenerSpec, Mtls, Transport};
 use crate::stream::break_log::{BreakLog, BrokenConnection};
 use crate::stream::connection::relay_connection;
@@ -94,7 +95,7 @@ impl Replaceable for Inbound {
         }
         let requires_certificates = !next.spec.plaintext && next.spec.tls.mtls != Mtls::Off;
         let unknown = if requires_certificates { self.server.require_certificates().len() } else { 0 };
-        let mut allow = allow_of(&next.spec);
+        let mut specs = vec![next.spec.clone()];
         let mut check = next.tokens.check();
         if (&next.spec.service, &next.spec.health) != (&self.spec.service, &self.spec.health) {
             self.service_changed.cancel();
@@ -102,10 +103,10 @@ impl Replaceable for Inbound {
         if next.spec.forward != self.spec.forward {
             // These connections still lead to the former service, which the new rules must not expose.
             self.service_changed.cancel();
-            allow = Allow::All(vec![allow_of(&self.spec), allow]);
+            specs.insert(0, self.spec.clone());
             check = check.filter(|_| next.spec.bearer == self.spec.bearer);
         }
-        let refused = self.server.set_accept(next.spec.tls.accept_policy(allow)).len();
+        let refused = self.context.access.enforce(&self.server, specs);
         let withdrawn = self.tokens.set(check, &self.server);
         unknown + refused + withdrawn + self.server.set_plaintext_until(until).len()
     }
@@ -130,6 +131,9 @@ impl Inbound {
         let handshakes = HandshakeLimit::new(spec.limits.handshakes);
         let backend_queue = DialQueue::new(dials_at_once(spec.forward.as_ref()));
         let server = Arc::new(Inbound::server(&spec, credentials));
+        if followed(&spec).is_some() {
+            context.access.enforce(&server, vec![spec.clone()]);
+        }
         if spec.acme.as_ref().is_some_and(|acme| acme.challenge == AcmeChallenge::TlsAlpn01) {
             server.answer_challenges(context.wallet.challenges().clone());
         }
@@ -511,19 +515,5 @@ fn plaintext_until(spec: &ListenerSpec, server: &Server) -> UnixTime {
         Mtls::Permissive { until } => until,
         // Times are whole seconds: a second ago is the latest time that is over.
         Mtls::Required | Mtls::Off => UnixTime::from_secs(server.now().secs() - 1),
-    }
-}
-
-/// Returns the conditions that a listener applies.
-fn allow_of(spec: &ListenerSpec) -> Allow {
-    let in_session = spec.e2e == E2e::Auto && (spec.plaintext || spec.tls.mtls == Mtls::Off);
-    if in_session && spec.allow.is_nobody() {
-        // `not: any` refuses a client only after it has authenticated. The reason can be sent only inside the
-        // session.
-        Allow::Not(Box::new(Allow::Anyone))
-    } else if spec.bearer.is_some() {
-        spec.allow.requiring_tokens()
-    } else {
-        spec.allow.clone()
     }
 }

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::member::access::KnownRules;
 use crate::member::backlog::Backlog;
 use crate::member::events::{CredentialEvent, Enforced, WatchEvent};
 use crate::member::journal::Journal;
@@ -89,6 +90,7 @@ pub(crate) struct CredentialTask {
     pub(crate) tasks: TaskTracker,
     pub(crate) schedule: Schedule,
     pub(crate) disk: Disk,
+    pub(crate) access: KnownRules,
     /// The files of the journal and of the receipts, which the watch task writes.
     pub(crate) journal: [KeptFile; 2],
     pub(crate) renewing: bool,
@@ -123,7 +125,8 @@ impl CredentialTask {
         self.follow_peers();
         loop {
             self.retry_disk().await;
-            let pause = self.check_schedule().min(self.disk.pause());
+            let until_rule_ends = self.access.maintain((self.clock)()).await;
+            let pause = self.check_schedule().min(self.disk.pause()).min(until_rule_ends);
             tokio::select! {
                 () = stop.cancelled() => break,
                 () = tokio::time::sleep(pause) => {}
@@ -282,6 +285,9 @@ impl CredentialTask {
                     // The registry logs the connections that are cut.
                     self.publisher.update_holder(*cert, holder);
                 }
+            }
+            CredentialEvent::Watch(WatchEvent::Access(rules)) => {
+                self.access.replace(rules, self.publisher.current().epoch(), (self.clock)()).await;
             }
             CredentialEvent::Watch(WatchEvent::Bundle(bundle)) => self.apply_bundle(*bundle).await,
             CredentialEvent::Watch(WatchEvent::Delta(delta)) => self.apply_delta(&delta).await,

@@ -42,6 +42,8 @@ pub(crate) enum WatchEvent {
     Bundle(Box<Bundle>),
     /// Changes since the epoch that was reported.
     Delta(Delta),
+    /// The access rules of the node's services.
+    Access(v1::AccessRules),
     /// A heartbeat.
     Heartbeat,
     /// The managers' addresses.
@@ -86,6 +88,7 @@ pub(super) fn parse_update(update: &v1::WatchUpdate) -> Result<WatchEvent, ApiEr
             let delta = Delta::try_from(delta).map_err(|malformed| ApiError::bad_answer(&malformed))?;
             Ok(WatchEvent::Delta(delta))
         }
+        Some(Kind::Access(rules)) => Ok(WatchEvent::Access(rules.clone())),
         Some(Kind::Managers(managers)) => Ok(WatchEvent::Managers(managers.addresses.clone())),
         Some(Kind::Holders(found)) => {
             let holders = found.holders.iter().map(parse_holder).collect::<Result<_, _>>();

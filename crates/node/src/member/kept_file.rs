@@ -36,6 +36,16 @@ impl KeptFile {
         message.inspect_err(|why| tracing::warn!(%path, why, "cannot read this file; the managers send its content again")).ok().flatten().unwrap_or_default()
     }
 
+    /// Writes `message` if the file is outdated. If that fails, removes the file, so that a restart cannot use it.
+    pub(crate) async fn save_or_remove(&mut self, message: &impl Message) {
+        self.save(message).await;
+        if self.is_outdated {
+            let (path, ownership) = (self.path.clone(), self.ownership.clone());
+            // `save` has logged the failure, and the node reports that its trust is not stored either.
+            let _ = spawn_blocking(move || ownership.write(|| data_file::remove(&path))).await;
+        }
+    }
+
     /// Writes `message` if the file is outdated.
     pub(crate) async fn save(&mut self, message: &impl Message) {
         if !self.is_outdated {

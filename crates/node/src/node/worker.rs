@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{ForWorker, Member, Node, NodeBuilder, StartError, Startup, notify_previous, programs};
 use crate::admin::Scraper;
+use crate::member::access::KnownRules;
 use crate::member::credential_task::{CredentialTask, Disk, State, WatchedManager};
 use crate::member::dependents::Dependents;
 use crate::member::enrol::{EnrolOptions, Enrolled, JoinMethod, enrol_by, learned};
@@ -116,8 +117,8 @@ impl NodeBuilder<ForWorker> {
         let enforced = Enforced { epoch: credentials.current().epoch(), ..Enforced::default() };
         let (enforced, reports) = watch::channel(enforced);
         let clocks = ClockCheck::new(credentials.clone(), metrics.clone());
-        let [journal, receipts, lists, replicas] =
-            [names::JOURNAL, names::RECEIPTS, names::LISTS, names::REPLICAS]
+        let [journal, receipts, lists, replicas, rules] =
+            [names::JOURNAL, names::RECEIPTS, names::LISTS, names::REPLICAS, names::ACCESS]
                 .map(|name| KeptFile::new(identity_dir.path().join(name), node.handover.ownership.clone()));
         let dependents =
             Dependents::new(api.clone(), credentials.clone(), metrics.clone(), lists, stop.clone());
@@ -127,7 +128,9 @@ impl NodeBuilder<ForWorker> {
         node.keep_programs(&data_dir, programs, publish, &dependents, state.clone());
         let installation = installation(identity_dir.path(), &stored.identity);
         let reported_state = state.subscribe();
+        let listeners = node.proxy.read().await.access();
         let task = CredentialTask {
+            access: KnownRules::load(listeners, rules, credentials.now()).await,
             identity: stored.identity,
             dir: identity_dir,
             ownership: node.handover.ownership.clone(),

@@ -65,5 +65,7 @@ pub const JOURNAL: &str = "journal";
 pub const RECEIPTS: &str = "receipts";
 /// The last known replicas of the services that a worker calls.
 pub const REPLICAS: &str = "replicas";
+/// The access rules of a worker's services.
+pub const ACCESS: &str = "access";
 /// The revocation lists that it has last given to other programs.
 pub const LISTS: &str = "lists";

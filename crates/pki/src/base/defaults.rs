@@ -179,6 +179,12 @@ pub const UNAUTHENTICATED_CALLS_PER_SECOND: u32 = 20;
 /// The largest request to a manager. A certificate request has up to 16 KiB, and a token may have a hundred
 /// names.
 pub const REQUEST_BYTES_MAX: usize = 64 << 10;
+/// The most access rules of a cluster.
+pub const ACCESS_RULES_MAX: usize = 20_000;
+/// The most access rules of one service.
+pub const ACCESS_RULES_PER_SERVICE_MAX: usize = 1_000;
+/// The longest condition of an access rule.
+pub const ACCESS_RULE_CHARS_MAX: usize = 1_000;
 /// The most streams of a connection to a manager. A node needs two.
 pub const API_STREAMS_MAX: u32 = 128;
 /// The most concurrent calls of a connection to a manager.
@@ -329,6 +335,9 @@ table! {
     "manager: streams of a connection", API_STREAMS_MAX, "fixed", "a node needs two";
     "manager: concurrent calls of a connection", API_CALLS_AT_ONCE, "fixed", "further calls wait";
     "manager: log lines per minute about rejected callers", REJECTION_LOG_LINES_MAX, "fixed", "one for each reason and network, then a count: they cannot fill the log";
+    "access rules: of a cluster", ACCESS_RULES_MAX, "fixed", "`apply` compares them all";
+    "access rules: of one service", ACCESS_RULES_PER_SERVICE_MAX, "fixed", "a handshake checks each of them";
+    "access rules: characters of a condition", ACCESS_RULE_CHARS_MAX, "fixed", "a list of callers counts as one rule for each";
     "listener: connections", LISTENER_CONNECTIONS_MAX, "`limits.connections`", "each needs a second one to its service";
     "listener: streams of a connection", LISTENER_STREAMS_MAX, "`limits.streams`", "h2 and quic";
     "listener: concurrent handshakes", LISTENER_HANDSHAKES_MAX, "`limits.handshakes`", "at the limit, a new one closes the oldest idle one";

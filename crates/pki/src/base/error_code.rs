@@ -385,6 +385,8 @@ codes! {
     REVOCATIONS_LOST = 4147;
     /// A certificate is in use, but not on record since a restore.
     NOT_ON_RECORD = 4148;
+    /// The cluster has changed since `apply` made its plan.
+    PLAN_OUTDATED = 4149;
 
     /// The command or its options are invalid.
     USAGE = 5101;

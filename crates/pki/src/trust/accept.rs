@@ -3,6 +3,8 @@
 //! The policy decides by names, keys and the grace for expired certificates. `verify` decides whether a chain
 //! is trusted.
 
+#[doc(hidden)]
+pub mod access;
 mod allow;
 mod key_policy;
 

@@ -150,6 +150,14 @@ impl Directory {
         Some(format!("{}{}", ServiceName::PREFIX, offered.or(report.member_of.first())?))
     }
 
+    /// Returns the services that `node` offers, and is a member of.
+    pub(crate) fn served_by(&self, node: &str) -> Vec<String> {
+        let state = self.0.lock();
+        let Some(report) = state.of(node) else { return Vec::new() };
+        let is_offered = |name: &&String| report.offered.iter().any(|replica| replica.service == **name);
+        report.member_of.iter().filter(is_offered).cloned().collect()
+    }
+
     /// Returns the reports of the workers that offer or call each service that `is_wanted` selects.
     pub fn services(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<Service> {
         let state = self.0.lock();

@@ -4,6 +4,7 @@
 //! flows that have this node at one end.
 
 mod flows;
+mod listeners;
 mod merge;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use prost::Message;
 
 use super::directory::Directory;
+pub use listeners::{sum_callers, sum_listeners};
 pub use merge::merge;
 
 /// Above this sum of encoded bytes, each new report is cut to [`SMALL_BYTES_MAX`]. So large reports displace nobody.

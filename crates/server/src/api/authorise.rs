@@ -102,6 +102,9 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/ListServices", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/Drain", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Cluster/SearchArchive", Requirement::Grant(Grant::Read)),
+    ("/certus.v1.Cluster/ListAccess", Requirement::Grant(Grant::Read)),
+    ("/certus.v1.Cluster/Plan", Requirement::Grant(Grant::Read)),
+    ("/certus.v1.Cluster/Apply", Requirement::Grant(Grant::Admin)),
     ("/certus.v1.Quorum/Replicate", Requirement::Manager),
     ("/certus.v1.Quorum/Snapshot", Requirement::Manager),
     ("/certus.v1.Quorum/Propose", Requirement::Manager),
@@ -123,6 +126,7 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Quorum/FollowDirectory", Requirement::Manager),
     ("/certus.v1.Quorum/DrainHere", Requirement::Manager),
     ("/certus.v1.Quorum/ReadSegment", Requirement::Manager),
+    ("/certus.v1.Quorum/ListenersHere", Requirement::Manager),
 ];
 
 /// The calls that a node with an expired certificate may make: its renewal, the return of its journal, and for a manager Raft messages.
@@ -261,7 +265,8 @@ mod tests {
 
     #[test]
     fn no_call_that_may_change_the_cluster_can_be_hurried() {
-        let reading = ["Status", "Bundle", "List", "Get", "Enforcement", "Outlook", "Search", "TestRules"];
+        let reading =
+            ["Status", "Bundle", "List", "Get", "Enforcement", "Outlook", "Plan", "Search", "TestRules"];
         for (call, _) in TABLE {
             let name = call.strip_prefix("/certus.v1.Cluster/").unwrap_or_default();
             assert_eq!(only_reads(call), reading.iter().any(|start| name.starts_with(start)), "{call}");

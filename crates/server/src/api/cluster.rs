@@ -1,5 +1,6 @@
 //! The `Cluster` service: status, tokens, nodes, certificates and managers.
 
+mod access;
 mod adopted_lists;
 pub(super) mod blocks;
 mod events;
@@ -57,6 +58,19 @@ impl v1::cluster_server::Cluster for Cluster {
             status.outstanding.get_or_insert_default().programs_away = Some(self.programs_away().await?);
         }
         Ok(Response::new(status))
+    }
+
+    async fn list_access(&self, request: Request<v1::ListAccessRequest>) -> Answer<v1::AccessList> {
+        self.access_list(request.get_ref()).await.map(Response::new)
+    }
+
+    async fn plan(&self, request: Request<Incoming<v1::FilePart>>) -> Answer<v1::FilePlan> {
+        self.plan_file(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn apply(&self, request: Request<Incoming<v1::FilePart>>) -> Answer<v1::ApplyReply> {
+        let by = caller_of(&request)?;
+        self.apply_file(request.into_inner(), by).await.map(Response::new)
     }
 
     async fn list_flows(&self, request: Request<v1::ListFlowsRequest>) -> Answer<v1::FlowList> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_ca::RenewRequest;
-use certus_pki::{Features, Role};
+use certus_pki::{Feature, Features, Role, ServiceName};
 use certus_server_core::issuing::admission::Proof;
 use certus_wire::rpc::{Incoming, Outgoing};
 use certus_wire::v1;
@@ -175,6 +175,10 @@ impl v1::node_server::Node for Node {
             Some(address) => context.copies.opened(&node, stream, &first.installation, address),
             None => Arc::default(),
         };
+        // A worker of 0.1.0 would take the rules for the end of the changes that it has missed.
+        let gets_rules = node.role == Role::Worker
+            && Features::of_names(&first.understands).contains(Feature::SafeDefaults);
+        let services = Vec::from_iter(ServiceName::all_in(&peer.peer.sans).filter(|_| gets_rules));
         let (updates, receiver) = mpsc::channel(UPDATES_QUEUED);
         tokio::spawn(async move {
             let peer = &peer.peer;
@@ -185,6 +189,7 @@ impl v1::node_server::Node for Node {
                 stream,
                 report_request,
                 journal: Mutex::new(journal),
+                access: (services, Mutex::new(None)),
                 reporter: Reporter {
                     node: &node,
                     peer,

@@ -216,6 +216,12 @@ impl v1::quorum_server::Quorum for Quorum {
         Ok(Response::new(super::reports::flows_here(&self.context, request.get_ref())))
     }
 
+    async fn listeners_here(&self, request: Request<v1::ListenersRequest>) -> Answer<v1::ListenerList> {
+        Ok(Response::new(certus_raft::storage::blocking(|| {
+            self.context.reports.listeners(request.get_ref())
+        })))
+    }
+
     async fn report_here(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeReport> {
         let node = certus_wire::parsed("name", &request.get_ref().name)?;
         Ok(Response::new(self.context.reports.of(&node)))

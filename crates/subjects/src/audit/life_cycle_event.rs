@@ -164,6 +164,10 @@ pub enum LifeCycleEvent {
     RootKeyDeleted = 123,
     /// The command of the previous record has revoked these nodes, and that record does not name them.
     NodesRevoked { nodes: Vec<SpiffeId> } = 124,
+    /// The access rules of one service have changed.
+    AccessChanged(certus_pki::AccessChange) = 125,
+    /// A file was applied, and has changed the rules of this many services.
+    FileApplied { services: u64 } = 126,
     /// A backup was made.
     BackupMade = 33,
     /// A call was refused before it became a command.

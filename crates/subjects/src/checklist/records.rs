@@ -108,6 +108,8 @@ pub enum Task {
     LostWorkers = 20,
     /// Decide on a node whose block was lost in a restore, and that has joined since.
     Unblocked(SpiffeId) = 21,
+    /// Apply the cluster's file again, because the access rules may be outdated or an attacker's.
+    Apply = 22,
 }
 
 impl Task {
@@ -124,6 +126,7 @@ impl Task {
             Task::RepeatMistimed => "repeat-mistimed",
             Task::RootFiles => "root-files",
             Task::Urls => "urls",
+            Task::Apply => "apply",
             Task::Pods => "pods",
             Task::Rejoin { id, .. } => return format!("join-{id}"),
             Task::Operators(_) => "operators",
@@ -143,7 +146,12 @@ impl Task {
     pub fn needs_tick(&self) -> bool {
         !matches!(
             self,
-            Task::ReplaceRoot | Task::SignList | Task::Rejoin { .. } | Task::TakeOffline | Task::Backup
+            Task::Apply
+                | Task::ReplaceRoot
+                | Task::SignList
+                | Task::Rejoin { .. }
+                | Task::TakeOffline
+                | Task::Backup
         )
     }
 
@@ -157,6 +165,7 @@ impl Task {
                 | JudgeRoot
                 | SignList
                 | Review
+                | Apply
                 | LostWorkers
                 | Unblocked(_)
                 | RepeatLost

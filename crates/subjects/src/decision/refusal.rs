@@ -186,6 +186,8 @@ pub enum Refusal {
     /// A refusal that concerns a join rule.
     #[error(transparent)]
     Rule(RuleRefusal) = 81,
+    #[error("the access rules have changed since the plan was made")]
+    PlanOutdated = 120,
 }
 
 /// The reason why a renewal was refused.
@@ -260,6 +262,7 @@ impl Refusal {
             Refusal::TokenWrongId { .. } => error_code::TOKEN_WRONG_ID,
             Refusal::IdInUse { .. } => error_code::ID_IN_USE,
             Refusal::FeatureUnknown { .. } => error_code::VERSIONS_DIFFER,
+            Refusal::PlanOutdated => error_code::PLAN_OUTDATED,
             Refusal::NotInitialised => error_code::NOT_FOUNDED,
             Refusal::AlreadyInitialised { .. } => error_code::ALREADY_FOUNDED,
             Refusal::NotAManager { .. } | Refusal::UnknownNode { .. } => error_code::UNKNOWN_NODE,
@@ -323,6 +326,9 @@ impl Explain for Refusal {
                 new.hint("install the version of the other managers on it: certus manager list")
             }
             Refusal::NotAManager { .. } => new.hint("certus manager list"),
+            Refusal::PlanOutdated => {
+                new.hint("run the command again, to compare the file with the new rules")
+            }
             Refusal::UnknownNode { .. } => new.hint("certus node list"),
             Refusal::UnknownCertificate { .. } => new.hint("certus cert list"),
             Refusal::RenewalRefused { node, why } => explain_renewal(new, node, why),

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use certus_pki::cert::CertificateError;
 use certus_pki::{
-    CertId, Certificate, Change, ClusterName, Delta, Directive, Epoch, ErrorCode, Grant, IssuerRef, KeyType,
-    Lifetime, NodeId, PublicKey, PublicUrl, Reason, Revocation, Role, Root, San, Serial, Sha256, SpiffeId,
-    TokenId, TrustedRoots, UnixTime,
+    AccessChange, AccessRule, Allow, CertId, Certificate, Change, ClusterName, Delta, Directive, Epoch,
+    ErrorCode, Grant, IssuerRef, KeyType, Lifetime, NodeId, PublicKey, PublicUrl, Reason, Revocation, Role,
+    Root, San, Serial, ServiceName, Sha256, SpiffeId, TokenId, TrustedRoots, UnixTime,
 };
 
 use super::{Document, Malformed, Persist, Reader, Times, Writer};
@@ -219,8 +219,55 @@ texts! {
     ClusterName, "cluster name";
     NodeId, "node id";
     San, "name";
+    ServiceName, "service";
 
     PublicUrl, "public address";
+}
+
+impl Persist for Allow {
+    fn write(&self, out: &mut Writer) {
+        fn tagged(out: &mut Writer, tag: u8, value: &impl Persist) {
+            out.byte(tag);
+            value.write(out);
+        }
+        match self {
+            // The usual case is short, so that more rules fit into one command.
+            Allow::Service(name, _) => tagged(out, 1, name),
+            Allow::Any(parts) => tagged(out, 2, parts),
+            Allow::All(parts) => tagged(out, 3, parts),
+            Allow::Not(part) => tagged(out, 4, part),
+            single => tagged(out, 5, &single.to_string()),
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        read_condition(from, 0)
+    }
+}
+
+fn read_condition(from: &mut Reader<'_>, depth: usize) -> Result<Allow, Malformed> {
+    let what = "a condition";
+    let parts = |from: &mut Reader<'_>| {
+        (0..from.length(what, crate::limits::ITEMS_MAX)?)
+            .map(|_| read_condition(from, depth + 1))
+            .collect::<Result<_, _>>()
+    };
+    match from.byte(what)? {
+        _ if depth > AccessRule::DEPTH_MAX => {
+            Err(Malformed::TooLong { what, max: AccessRule::DEPTH_MAX, actual: depth })
+        }
+        1 => Ok(Allow::Service(ServiceName::read(from)?, None)),
+        2 => parts(from).map(Allow::Any),
+        3 => parts(from).map(Allow::All),
+        4 => Ok(Allow::Not(Box::new(read_condition(from, depth + 1)?))),
+        5 => from.parsed(what),
+        tag => Err(Malformed::Value { what, why: format!("unknown tag {tag}") }),
+    }
+}
+
+persist_struct! {
+    AccessRule { from, until }
+    AccessChange { service, removed, added }
 }
 
 impl Persist for KeyType {

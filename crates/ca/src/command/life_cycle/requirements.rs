@@ -43,6 +43,7 @@ impl LifeCycleCommand {
             LifeCycleCommand::EndStep { .. } | LifeCycleCommand::DoubtRoot { .. } => Some(Feature::Checklist),
             LifeCycleCommand::ConfirmRenewal { .. }
             | LifeCycleCommand::ConfirmKeyDeletion { .. }
+            | LifeCycleCommand::Apply { .. }
             | LifeCycleCommand::Archive { .. }
             | LifeCycleCommand::ShareIssuerKey { .. }
             | LifeCycleCommand::DistrustIssuer { .. } => Some(Feature::SafeDefaults),
@@ -109,6 +110,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::EndStep { by, .. }
             | LifeCycleCommand::ConfirmRenewal { by, .. }
             | LifeCycleCommand::ConfirmKeyDeletion { by, .. }
+            | LifeCycleCommand::Apply { by, .. }
             | LifeCycleCommand::Archive { by, .. }
             | LifeCycleCommand::ShareIssuerKey { by, .. }
             | LifeCycleCommand::DistrustIssuer { by, .. }

@@ -1,6 +1,8 @@
 //! Golden bytes of the values of the feature `withdrawals`.
 
 use certus_pki::Reason;
+use certus_pki::{AccessRule, Allow};
+use certus_subjects::access::{Applied, ServiceAccess};
 use certus_subjects::audit::{Event, LifeCycleEvent};
 use certus_subjects::blocks::{Absence, Absences, AddressClaims, Addresses, Block, BlockTarget, NameSource};
 use certus_subjects::decision::{Refusal, RuleRefusal};
@@ -19,6 +21,16 @@ const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/withdraw
 
 #[test]
 fn the_encodings_have_not_changed() {
+    let at = certus_pki::UnixTime::from_secs(1_800_000_000);
+    let [api, other] =
+        ["service:api", "uri:spiffe://prod/worker/*"].map(|text| text.parse::<Allow>().unwrap());
+    let nested = Allow::All(vec![other, Allow::Not(Box::new(Allow::Any(vec![api.clone()])))]);
+    let access = certus_pki::AccessChange {
+        service: "db".parse().unwrap(),
+        removed: vec![AccessRule { from: api, until: None }],
+        added: vec![AccessRule { from: nested, until: Some(at) }],
+    };
+    let epoch = certus_pki::Epoch { generation: 1, revision: 2 };
     let command = |name, command| checked(name, &Command::LifeCycle(command));
     let event = |name, event| checked(name, &rotation::audit(Event::LifeCycle(event)));
     let refusal = |name, refusal| checked(name, &Refusal::Rule(refusal));
@@ -157,6 +169,14 @@ fn the_encodings_have_not_changed() {
                 names: vec!["db.internal".to_owned()],
             },
         ),
+        command(
+            "apply",
+            LifeCycleCommand::Apply { base: epoch, access: vec![access.clone()], by: operator() },
+        ),
+        event("access-changed", LifeCycleEvent::AccessChanged(access.clone())),
+        event("file-applied", LifeCycleEvent::FileApplied { services: 1 }),
+        checked("applied-row", &Applied { epoch, at, by: operator() }),
+        checked("access-row", &ServiceAccess { service: access.service, rules: access.added }),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "withdrawals.hex would now be:\n{today}");

@@ -128,6 +128,10 @@ impl List<'_> {
                 "tokens were revoked. Recreate those that you still need: certus token create",
                 "",
             ),
+            Task::Apply => step(
+                "apply your own copy of the cluster's file, because the managers' access rules may be outdated or changed. With --dry-run, the command shows the difference",
+                "certus apply FILE",
+            ),
             Task::Webhook => step(
                 "the attacker knows the webhook's URL and secret, or has changed them. Make the receiver refuse both, and write the new URL to FILE",
                 "certus cluster set --notify-file FILE",

@@ -167,7 +167,11 @@ impl Report {
             transport: listener.transport.to_string(),
             address: listener.address.clone(),
             forward: listener.forward.as_ref().map(ToString::to_string),
-            allow: if listener.allow.is_nobody() { "nobody".to_owned() } else { listener.allow.to_string() },
+            allow: match &listener.allow {
+                _ if listener.follows_rules => "the cluster's access rules".to_owned(),
+                allow if allow.is_nobody() => "nobody".to_owned(),
+                allow => allow.to_string(),
+            },
             admits: admitted(listener),
             tls: tls(listener.plaintext, &listener.tls, true),
             e2e: e2e(listener.e2e),

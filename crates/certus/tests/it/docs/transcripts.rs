@@ -196,6 +196,7 @@ pages! {
     second_cluster: "second-cluster.md";
     security_mtls: "security/mtls.md";
     services: "services.md";
+    access: "access.md";
     sso: "sso.md", "openssl";
     tutorials_certbot: "tutorials/certbot.md", "certbot";
     tutorials_file_ca: "tutorials/file-ca.md";

@@ -11,7 +11,7 @@ use crate::support::cluster::Group;
 use crate::support::harness::{Daemon, port, until};
 
 /// Starts a worker that knows only the manager `at`, and is a member of `service` unless that is empty.
-fn worker(group: &Group, id: &str, service: &str, at: &str, config: &str) -> Daemon {
+pub(super) fn worker(group: &Group, id: &str, service: &str, at: &str, config: &str) -> Daemon {
     let member_of = if service.is_empty() { &[][..] } else { &["--member-of", service] };
     group.world.token(&format!("{id}.token"), &[&["--id", id], member_of].concat());
     let head = format!("id: {id}\nmanagers: ['{}']\ntoken_file: {id}.token\n", group.place(at).address);
@@ -19,7 +19,7 @@ fn worker(group: &Group, id: &str, service: &str, at: &str, config: &str) -> Dae
     start(group, id)
 }
 
-fn start(group: &Group, id: &str) -> Daemon {
+pub(super) fn start(group: &Group, id: &str) -> Daemon {
     let worker =
         group.world.daemon(&["worker", "start", "--data-dir", id, "--config", &format!("{id}.yaml")]);
     worker.wait_for_log("the node runs");
@@ -37,12 +37,12 @@ fn replica(group: &Group, id: &str, at: &str, more: &str) -> (Daemon, Backend) {
     (worker(group, id, "pay", at, &listener("pay", &backend, more)), backend)
 }
 
-fn caller(group: &Group, id: &str, service: &str, at: &str) -> (Daemon, u16) {
+pub(super) fn caller(group: &Group, id: &str, service: &str, at: &str) -> (Daemon, u16) {
     let local = port();
     (worker(group, id, service, at, &format!("peers: [{{service: pay, listen: {local}}}]")), local)
 }
 
-fn json(group: &Group, line: &str) -> Value {
+pub(super) fn json(group: &Group, line: &str) -> Value {
     let words = Vec::from_iter(line.split(' ').chain(["--json"]));
     serde_json::from_str(&group.world.run(&words).stdout).unwrap_or_default()
 }

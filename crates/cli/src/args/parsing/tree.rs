@@ -36,6 +36,7 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
         &[
             ("cluster, manager", "Status, settings, root, backups, audit log; the managers"),
             ("login, dashboard", "Get an operator's identity; see the cluster in a browser"),
+            ("access, apply", "Who may call which service: list it; set it from a file"),
             ("service, node", "Services and their replicas; list, drain and remove nodes"),
             ("token, admit", "Let nodes and operators join: by a token, or by OIDC"),
             ("approve, block", "Let a machine or a person in, or keep them out"),
@@ -154,7 +155,7 @@ fn values_to_complete(arg: &Arg) -> ValueParser {
 }
 
 fn overview() -> String {
-    let mut text = format!("{}\n\nUsage: certus COMMAND [--json] | --version\n", crate::args::ABOUT);
+    let mut text = format!("{}\nUsage: certus COMMAND [--json] | --version\n", crate::args::ABOUT);
     for (task, commands) in OVERVIEW {
         let _ = write!(text, "\n{task}:");
         for (names, about) in commands {

@@ -188,7 +188,8 @@ impl<'a> Party<'a> {
     }
 }
 
-fn peer_of(der: &[u8], name: &str) -> Option<Peer> {
+/// Returns the party `name` with this certificate, as a policy sees it.
+pub fn peer_of(der: &[u8], name: &str) -> Option<Peer> {
     let leaf = Certificate::from_der(der).ok()?;
     // No policy looks at these hashes.
     let unused = Sha256::from_bytes([0; 32]);

@@ -1,6 +1,7 @@
 //! Checks the configuration of each route between two parties, in the order of a real call.
 
-use certus_pki::{AgentProof, Allow, Caller, Explain, Rejection, SpiffeId};
+use certus_pki::access::alternatives;
+use certus_pki::{AgentProof, Allow, Caller, Explain, Rejection, ServiceName, SpiffeId};
 
 use super::attempts::{Attempts, Outcome};
 use super::endpoint::{Endpoint, Expects};
@@ -311,10 +312,19 @@ impl Pair<'_> {
             );
         };
         let server = self.server.identity.parse::<SpiffeId>();
-        match decide(
-            &server.map_or_else(|_| allow.clone(), |server| allow.in_cluster(&server.cluster)),
-            &caller,
-        ) {
+        let allow = server.map_or_else(|_| allow.clone(), |server| allow.in_cluster(&server.cluster));
+        match decide(&allow, &caller) {
+            (true, _) if wants.follows_rules => {
+                let rule = alternatives(allow).into_iter().find(|rule| decide(rule, &caller).0);
+                let rule = rule.map(|rule| rule.to_string()).unwrap_or_default();
+                step(
+                    Yes,
+                    format!(
+                        "listener `{name}` allows {from}: the cluster has the rule `{rule} -> service:{}`",
+                        wants.service
+                    ),
+                )
+            }
             (true, reason) => step(Yes, format!("listener `{name}` allows {from}: {reason}")),
             (false, reason) => self.refusal(listener, &reason),
         }
@@ -322,6 +332,17 @@ impl Pair<'_> {
 
     fn refusal(&self, listener: &Endpoint<'_>, reason: &str) -> Step {
         let (from, name) = (&self.caller.id, listener.name);
+        if listener.settings.follows_rules {
+            let to = format!("{}{}", ServiceName::PREFIX, listener.settings.service);
+            let names = self.caller.certified.iter().filter(|_| self.caller.identity.contains("/worker/"));
+            let caller = match &Vec::from_iter(names.flat_map(|(peer, _)| ServiceName::all_in(&peer.sans)))[..]
+            {
+                [only] => format!("{}{only}", ServiceName::PREFIX),
+                _ => self.caller.identity.to_owned(),
+            };
+            return Step::new("allow", No, format!("listener `{name}` follows the cluster's rules, and none admits {from} to {to}"))
+                .hint(format!("add `{{to: {to}, from: {caller}}}` to `access` in the cluster's file, and run `certus apply FILE`"));
+        }
         let text = format!("listener `{name}` does not allow the certificate of {from}: {reason}");
         let hint = format!(
             "on {}, let `allow` of listener `{name}` match `{}`, and reload",

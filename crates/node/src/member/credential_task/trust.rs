@@ -115,9 +115,10 @@ impl CredentialTask {
         self.save_trust().await;
         self.update_metrics();
         tracing::info!(%epoch, cut = cuts.len(), "a trust update is in force");
+        let cut = cuts.len() + std::mem::take(&mut self.access.cut);
         self.enforced.send_modify(|enforced| {
             enforced.epoch = epoch;
-            enforced.cut += cuts.len() as u64;
+            enforced.cut += cut as u64;
         });
     }
 

@@ -191,6 +191,16 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             let (name, facts) = super::describe(&Event::CertRevoked { cert: *cert, reason: *reason });
             (name, [owner(node, names), facts].concat())
         }
+        LifeCycleEvent::AccessChanged(certus_pki::AccessChange { service, removed, added }) => {
+            let service = vec![("service", service.to_string())];
+            (
+                "access_changed",
+                [service, list("removed", removed.iter()), list("added", added.iter())].concat(),
+            )
+        }
+        LifeCycleEvent::FileApplied { services } => {
+            ("file_applied", vec![("changed services", services.to_string())])
+        }
         LifeCycleEvent::RootKeyDeleted => ("root_key_deleted", Vec::new()),
         LifeCycleEvent::NodesRevoked { nodes } => ("nodes_revoked", list("nodes", nodes.iter())),
         LifeCycleEvent::BackupMade => ("backup_made", Vec::new()),

@@ -4,10 +4,10 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use certus_ca::{Deltas, Successor};
+use certus_ca::{Deltas, Successor, access};
 use certus_pki::defaults::{HEARTBEAT, PROGRAMS_MAX};
 use certus_pki::{
-    CertId, Change, Diagnostic, Epoch, Explain, Features, KeptTrust, Peer, SpiffeId, error_code,
+    CertId, Change, Diagnostic, Epoch, Explain, Features, KeptTrust, Peer, ServiceName, SpiffeId, error_code,
 };
 use certus_server_core::issuing::holders::is_live;
 use certus_server_core::state::directory::Mailbox;
@@ -47,6 +47,8 @@ pub(super) struct Watcher<'a> {
     /// Notified when the node has to report that it is alive.
     pub(super) report_request: Arc<Notify>,
     pub(super) journal: Mutex<journal::Sent>,
+    /// The services whose access rules the node gets, and the version that it was last sent.
+    pub(super) access: (Vec<ServiceName>, Mutex<Option<Epoch>>),
     pub(super) reporter: Reporter<'a>,
     /// The changes of the services that the node calls.
     pub(super) mailbox: Arc<Mailbox>,
@@ -244,6 +246,10 @@ impl Watcher<'_> {
         loop {
             let deltas = self.context.state.read(|view| self.context.fan_out.deltas_since(view, sent));
             let deltas = deltas.map_err(WatchError::StateError)?;
+            // Read after the deltas and sent before them: a node that reports an epoch enforces the rules until then.
+            if !matches!(&*deltas, Deltas::UpToDate) || self.access.1.lock().is_none() {
+                self.send_access().await?;
+            }
             // A node that reports an epoch has stored the withdrawals until then.
             if !matches!(&*deltas, Deltas::UpToDate) {
                 self.send_journal(&[]).await?;
@@ -280,6 +286,30 @@ impl Watcher<'_> {
                 }
             }
         }
+    }
+
+    /// Sends the access rules of the node's services, if they may be new to it.
+    async fn send_access(&self) -> Result<(), WatchError> {
+        let (services, sent) = &self.access;
+        if services.is_empty() {
+            return Ok(());
+        }
+        let message = self.context.state.read(|view| {
+            let version = access::version(view)?;
+            if sent.lock().replace(version) == Some(version) || access::is_withheld(view)? {
+                return Ok(None);
+            }
+            let rules =
+                access::rules_of(view, services)?.iter().map(certus_wire::access::rule_to_wire).collect();
+            // Before the first `apply`, this replaces any rules that a compromised manager has sent.
+            let version = if version == Epoch::default() { certus_ca::epoch(view)? } else { version };
+            Ok(Some(v1::AccessRules { rules, version: Some(certus_wire::epoch_to_wire(version)) }))
+        });
+        let sending = match message.map_err(WatchError::StateError)? {
+            Some(rules) => self.send(Kind::Access(rules)),
+            None => return Ok(()),
+        };
+        sending.await
     }
 
     /// Sends the new entries of the journal, and the receipts for `certs`. A failure must not hold up a revocation.

@@ -1,0 +1,95 @@
+//! Access rules: who may call each service. Workers enforce them.
+
+use certus_pki::{AccessChange, AccessRule, AccessRules, Epoch, Grant, ServiceName, SpiffeId, UnixTime};
+
+use crate::audit::{Event, LifeCycleEvent};
+use crate::decision::{Abort, ChangeSet, Refusal};
+use crate::format::Persist;
+use crate::nodes::require_grant;
+use crate::store::{StoreError, View};
+use crate::tables::rows;
+use crate::{cluster, journal};
+
+/// The last `apply`.
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x7b, events(at))]
+pub struct Applied {
+    /// The epoch that it made, which is the version of all rules.
+    pub epoch: Epoch,
+    pub at: UnixTime,
+    pub by: SpiffeId,
+}
+
+/// The rules of one service.
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+#[record(kind = 0x7c)]
+pub struct ServiceAccess {
+    pub service: ServiceName,
+    pub rules: Vec<AccessRule>,
+}
+
+rows! {
+    APPLIED: Applied = "applied";
+    /// By the name of the service.
+    ACCESS[String]: ServiceAccess = "access/";
+}
+
+pub fn last_applied(view: &dyn View) -> Result<Option<Applied>, StoreError> {
+    APPLIED.get(view)
+}
+
+/// Returns the version of the rules, on which a plan is based.
+pub fn version(view: &dyn View) -> Result<Epoch, StoreError> {
+    Ok(last_applied(view)?.map(|applied| applied.epoch).unwrap_or_default())
+}
+
+/// Returns true from a restore or a recovery until the next `apply`. Workers may have newer rules then, and get none.
+pub fn is_withheld(view: &dyn View) -> Result<bool, StoreError> {
+    Ok(match last_applied(view)? {
+        Some(applied) => applied.epoch.generation != cluster::epoch(view)?.generation,
+        None => journal::last_restore(view)?.is_some(),
+    })
+}
+
+pub fn all_rules(view: &dyn View) -> Result<AccessRules, StoreError> {
+    Ok(collected(ACCESS.span().all(view)?))
+}
+
+pub fn rules_of(view: &dyn View, services: &[ServiceName]) -> Result<AccessRules, StoreError> {
+    let rows = services.iter().filter_map(|service| ACCESS.at(service.as_str()).get(view).transpose());
+    Ok(collected(rows.collect::<Result<_, _>>()?))
+}
+
+fn collected(rows: Vec<ServiceAccess>) -> AccessRules {
+    let rules = |row: ServiceAccess| row.rules.into_iter().map(move |rule| (row.service.clone(), rule));
+    rows.into_iter().flat_map(rules).collect()
+}
+
+/// Changes the rules, if they still have the version `base`. Each service has one change at most.
+pub fn apply(
+    change_set: &mut ChangeSet<'_>,
+    base: Epoch,
+    changes: &[AccessChange],
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    let view = change_set.view;
+    require_grant(view, by, Grant::Admin)?;
+    if version(view)? != base {
+        return Err(Refusal::PlanOutdated.into());
+    }
+    for change in changes {
+        let row = ACCESS.at(change.service.as_str());
+        let mut rules = row.get(view)?.map(|stored| stored.rules).unwrap_or_default();
+        rules.retain(|rule| !change.removed.contains(rule));
+        rules.extend_from_slice(&change.added);
+        match rules.is_empty() {
+            true => change_set.delete(row),
+            false => change_set.put(row, &ServiceAccess { service: change.service.clone(), rules }),
+        }
+        change_set.audit_by(by, Event::LifeCycle(LifeCycleEvent::AccessChanged(change.clone())));
+    }
+    // A worker reports the new revision only after it enforces the rules.
+    change_set.wake_watchers();
+    change_set.put(APPLIED, &Applied { epoch: change_set.next_epoch(), at: change_set.at, by: by.clone() });
+    Ok(())
+}
