@@ -81,7 +81,7 @@ impl v1::cluster_server::Cluster for Cluster {
     async fn get_report(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeReport> {
         self.catch_up_for(&request.get_ref().name).await?;
         let node = self.find_node(&request.get_ref().name)?;
-        Ok(Response::new(reports::of_node(&self.context, &node).await))
+        Ok(Response::new(self.with_current_rules(reports::of_node(&self.context, &node).await)?))
     }
 
     async fn list_services(&self, request: Request<v1::ListServicesRequest>) -> Answer<v1::ServiceList> {

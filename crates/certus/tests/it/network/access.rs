@@ -69,6 +69,7 @@ fn a_rule_admits_a_caller_and_its_removal_cuts_the_connections_at_all_replicas()
     let applied = apply(&group, &[JOB], "--json").ok().json();
     assert!(applied["enforcement"]["cut_connections"].as_u64() >= Some(2), "{applied}");
     assert_eq!(answering(local), [""]);
+    assert!(!explained().contains("the cluster has the rule"));
     held.into_iter().for_each(assert_cut);
 
     let audit = json(&group, "cluster audit --event access_changed --node service:api").to_string();
@@ -90,6 +91,12 @@ fn a_worker_gets_missed_rules_first_and_enforces_the_stored_ones_without_a_manag
 
     assert_eq!(pay.end(), 0);
     assert!(apply(&group, &[JOB], "").ok().stdout.contains("offline   a"));
+    for line in ["apply cluster.yaml --dry-run", "access list --to pay"] {
+        assert!(
+            group.world.line(line).ok().stdout.contains("a may enforce earlier rules: offline"),
+            "{line}"
+        );
+    }
     let pay = start(&group, "a");
     assert!(!is_admitted(by_api));
     until_answering(by_job, &["a"], || job.log());
@@ -242,6 +249,31 @@ fn the_dry_run_the_list_and_explain_agree_with_real_calls() {
         let explained = || IDS.map(|id| group.world.line(&format!("explain {id} a")).code == 0);
         until("explain agrees", || explained() == expected, || format!("{from}: {:?}", explained()));
     }
+}
+
+#[test]
+fn the_dry_run_knows_an_application_by_its_common_name() {
+    let group = Group::of_one(&[]);
+    let (world, backend, at) = (&group.world, Backend::new("a"), port());
+    world.line("cluster bundle --output ca.crt").ok();
+    let listener = format!(
+        "service: pay, transport: tcp, address: {at}, forward: {}, tls: {{ca: ca.crt}}",
+        backend.port
+    );
+    let _pay = worker(&group, "a", "pay", "m1", &format!("listeners: [{{{listener}}}]"));
+    world.line("cert issue --cluster --role client ann").ok();
+    apply(&group, &["{to: pay, from: 'cn:ann'}"], "").ok();
+    let config = format!(
+        "agent: {{}}\ntls: {{cert: ann.crt, key: ann.key, ca: ca.crt, strict: true}}\n\
+         peers: [{{id: 'spiffe://prod/worker/a', transport: tcp, address: '127.0.0.1:{at}', listen: LOCAL}}]"
+    );
+    let local = port();
+    world.write("ann.yaml", &config.replace("LOCAL", &local.to_string()));
+    let ann = world.daemon(&["agent", "start", "--data-dir", "agent", "--config", "ann.yaml"]);
+    ann.wait_for_log("the node runs");
+    until_answering(local, &["a"], || ann.log());
+    let plan = || apply(&group, &[JOB], "--dry-run").stdout;
+    until("the plan names her", || plan().contains("would shut out ann"), plan);
 }
 
 #[test]

@@ -47,7 +47,7 @@ pub(super) struct Party<'a> {
     /// True if only a revocation or a change of trust keeps it out.
     is_withdrawn: bool,
     /// Why it may accept such a party.
-    lacks_revocations: Option<&'static str>,
+    pub(super) lacks_revocations: Option<&'static str>,
 }
 
 impl<'a> Party<'a> {

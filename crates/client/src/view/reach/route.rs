@@ -268,6 +268,14 @@ impl Pair<'_> {
         let Some(allow) = &listener.allow else {
             return step(Unknown, format!("the report does not have `allow` of `{name}`"));
         };
+        if let Some(why) =
+            self.server.lacks_revocations.filter(|_| wants.follows_rules && self.server.connected_at > 0)
+        {
+            return step(
+                Unknown,
+                format!("listener `{name}` follows the cluster's rules, but {} {why}", self.server.id),
+            );
+        }
         if allow.is_nobody() {
             return self.refusal(listener, "it allows nobody");
         }

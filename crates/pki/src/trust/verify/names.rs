@@ -109,7 +109,9 @@ impl OtherNames {
     }
 
     /// Adds the common name of `leaf`. Programs disagree on which of several counts, so none of them does.
-    pub(super) fn with_common_name(mut self, leaf: &Certificate) -> OtherNames {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_common_name(mut self, leaf: &Certificate) -> OtherNames {
         let count = leaf.subject.matches("CN=").count();
         let name = crate::trust::lists::common_name(leaf).filter(|_| count == 1);
         // Such characters could forge a line in a log, or make the name look like another.

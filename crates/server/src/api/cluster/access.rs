@@ -19,13 +19,14 @@ use certus_server_core::state::replicated_state::StateError;
 use certus_server_core::state::reports::sum_listeners;
 use certus_wire::access::{rule_to_wire, rules_from_wire};
 use certus_wire::rpc::Incoming;
+use certus_wire::traffic::condition_to_wire;
 use certus_wire::{epoch_to_wire, v1};
 use prost::Message;
 use tonic::Status;
 use tracing::info;
 
 use super::Cluster;
-use crate::api::refuse;
+use crate::api::{enforcement, refuse};
 
 /// The largest encoded file. The rules of a worker must fit into one message.
 const FILE_BYTES_MAX: usize = 4 << 20;
@@ -78,8 +79,14 @@ impl Cluster {
             return Ok(list);
         }
         let services = service.iter().map(ToString::to_string).collect();
-        let listeners = self.listeners(services, request.suggest, &mut list.notes).await;
+        let (mut listeners, unconfirmed) = tokio::join!(
+            self.listeners(services, request.suggest, &mut list.notes),
+            self.unconfirmed(service.as_ref())
+        );
+        list.notes.extend(unconfirmed?);
         if request.suggest {
+            // A listener that follows the rules has admitted nobody else, but its report may be older than they are.
+            listeners.retain(|listener| withheld || !listener.follows_rules);
             let (cluster, now) = (&self.context.identity.cluster, state.now());
             let known = state.scan(|view| callers::identify(view, cluster, &listeners, now))?;
             let traffic = plan::Traffic { cluster, listeners: &listeners, known: &known, now };
@@ -102,6 +109,7 @@ impl Cluster {
             ..Default::default()
         };
         if changes.is_empty() && !current.is_withheld {
+            plan.notes = self.unconfirmed(None).await?;
             return Ok(plan);
         }
         // After a restore, workers may enforce other rules for any service.
@@ -117,7 +125,7 @@ impl Cluster {
         })?;
         let traffic = plan::Traffic { cluster, listeners: &listeners, known: &known, now };
         plan.changes = traffic.effects(&changes, &wanted);
-        plan.notes.extend(traffic.notes(&changes, &services));
+        plan.notes.extend(traffic.notes(&changes, &wanted, &services));
         plan.notes
             .extend(current.is_withheld.then(|| traffic.lost_in_restore(&wanted)).into_iter().flatten());
         Ok(plan)
@@ -149,6 +157,65 @@ impl Cluster {
             epoch.revision = revision;
         }
         Ok(v1::ApplyReply { epoch: Some(epoch_to_wire(epoch)) })
+    }
+
+    /// Returns a note for the members of services, or of `service`, that may enforce earlier rules.
+    async fn unconfirmed(&self, service: Option<&ServiceName>) -> Result<Vec<String>, Status> {
+        let state = &self.context.state;
+        let Some(applied) = state.read(|view| access::last_applied(view))? else { return Ok(Vec::new()) };
+        let request = v1::EnforcementRequest { epoch: Some(epoch_to_wire(applied.epoch)), wait_ms: 0 };
+        let Ok(reply) = enforcement::cluster_wide(&self.context, request).await else {
+            return Ok(vec!["the managers cannot tell which workers enforce these rules".to_owned()]);
+        };
+        let offline = reply.offline.into_iter().map(|offline| offline.node).collect();
+        let mut notes = Vec::new();
+        for (nodes, why) in [(offline, "offline"), (reply.pending, "not confirmed yet")] {
+            let mut members = Vec::new();
+            for node in nodes.iter().filter_map(|node| node.parse::<SpiffeId>().ok()) {
+                let names = state
+                    .read(|view| certus_ca::node(view, &node))?
+                    .map(|record| record.sans)
+                    .unwrap_or_default();
+                let is_member =
+                    ServiceName::all_in(&names).any(|own| service.is_none_or(|service| own == *service));
+                members.extend(is_member.then(|| node.id.to_string()));
+            }
+            notes.extend(
+                (!members.is_empty())
+                    .then(|| format!("{} may enforce earlier rules: {why}", named(&members))),
+            );
+        }
+        Ok(notes)
+    }
+
+    /// Puts the current rules into the report of a connected worker, whose own copy can be seconds older.
+    pub(super) fn with_current_rules(
+        &self,
+        mut report: v1::NodeReport,
+    ) -> Result<v1::NodeReport, StateError> {
+        let (state, is_connected) = (&self.context.state, report.left_at.is_none());
+        for endpoint in report.traffic.iter_mut().flat_map(|traffic| &mut traffic.endpoints) {
+            let Some(settings) = endpoint.settings.as_mut().filter(|one| is_connected && one.follows_rules)
+            else {
+                continue;
+            };
+            let Ok(service) = settings.service.parse::<ServiceName>() else { continue };
+            state.read(|view| {
+                let Some(applied) = access::last_applied(view)? else { return Ok(()) };
+                let allow =
+                    access::rules_of(view, std::slice::from_ref(&service))?.allow(&service, state.now());
+                let allow = Some(condition_to_wire(&if settings.uses_tokens {
+                    allow.requiring_tokens()
+                } else {
+                    allow
+                }));
+                if allow != endpoint.allow && !access::is_withheld(view)? {
+                    (endpoint.allow, settings.since) = (allow, settings.since.max(applied.at.secs()));
+                }
+                Ok(())
+            })?;
+        }
+        Ok(report)
     }
 
     /// Reads the rules with every change that is committed.

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use certus_ca::store::{StoreError, View};
 use certus_client::view::reach::peer_of;
-use certus_pki::{AgentProof, Allow, Caller, ClusterName, OtherNames, Peer, SpiffeId, UnixTime, Verdict};
+use certus_pki::{
+    AgentProof, Allow, Caller, Certificate, ClusterName, OtherNames, Peer, SpiffeId, UnixTime, Verdict,
+};
 use certus_wire::v1;
 
 /// What the managers know of a caller.
@@ -74,7 +76,11 @@ fn find(
         Some(workload) => (format!("workload/{workload}"), OtherNames::of_workload(cluster, workload)),
         None => (name.to_owned(), OtherNames::default()),
     };
-    Ok(certus_ca::service_certs_called(view, &name, now)?
-        .last()
-        .and_then(|cert| certified(&cert.der, &name, names)))
+    let Some(cert) = certus_ca::service_certs_called(view, &name, now)?.pop() else { return Ok(None) };
+    // An application gets in only at a listener with its own roots, where `cn:` matches.
+    let names = match Certificate::from_der(&cert.der) {
+        Ok(leaf) if !name.starts_with("workload/") => names.with_common_name(&leaf),
+        _ => names,
+    };
+    Ok(certified(&cert.der, &name, names))
 }

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use certus_client::view::format::{named, short_node};
-use certus_pki::{AccessChange, AccessRule, AccessRules, Allow, ClusterName, Role, ServiceName, UnixTime};
+use certus_pki::{
+    AccessChange, AccessRule, AccessRules, Allow, ClusterName, Role, San, ServiceName, UnixTime,
+};
 use certus_server_core::state::reports::sum_callers;
 use certus_wire::access::rule_to_wire;
 use certus_wire::traffic::condition_from_wire;
@@ -32,8 +34,16 @@ impl Traffic<'_> {
             let following = self.of(service).filter(|one| one.follows_rules);
             let callers = sum_callers(following.flat_map(|one| one.callers.clone()).collect());
             let is_in = |caller: &&v1::CallerUse| caller.live > 0 || caller.last_at > 0 && !caller.refused;
-            let unknown =
-                callers.iter().filter(is_in).filter(|caller| !self.known.contains_key(&caller.name));
+            // A listener with its own roots sees other names of a node, so a connection may match no rule here.
+            let is_unexplained = |caller: &v1::CallerUse| {
+                caller.live > 0
+                    && !self.matches(caller, &allow)
+                    && !removed.iter().any(|rule| self.matches(caller, &rule.from))
+            };
+            let unknown = callers
+                .iter()
+                .filter(is_in)
+                .filter(|caller| !self.known.contains_key(&caller.name) || is_unexplained(caller));
             let unknown = Vec::from_iter(unknown.map(|caller| caller.name.clone()));
             let shut_out =
                 Vec::from_iter(callers.iter().filter(is_in).filter(|caller| !self.matches(caller, &allow)));
@@ -56,7 +66,12 @@ impl Traffic<'_> {
     }
 
     /// Returns a note for each way in which a change may do less than it seems to. `services` have a member.
-    pub(super) fn notes(&self, changes: &[AccessChange], services: &BTreeSet<ServiceName>) -> Vec<String> {
+    pub(super) fn notes(
+        &self,
+        changes: &[AccessChange],
+        wanted: &AccessRules,
+        services: &BTreeSet<ServiceName>,
+    ) -> Vec<String> {
         let (mut notes, mut unknown) = (Vec::new(), BTreeSet::new());
         for AccessChange { service, removed, added } in changes {
             notes.extend(self.of(service).filter(|one| !one.follows_rules).map(|one| {
@@ -73,8 +88,8 @@ impl Traffic<'_> {
                     _ => None,
                 }));
                 notes.extend(
-                    (!rule.is_valid_at(self.now))
-                        .then(|| format!("the rule {rule} of service:{service} has ended")),
+                    self.doubt(rule, wanted.of(service))
+                        .map(|doubt| format!("the rule `{rule}` of service:{service} {doubt}")),
                 );
             }
         }
@@ -90,6 +105,27 @@ impl Traffic<'_> {
         let more = unknown.len().saturating_sub(UNKNOWN_MAX);
         notes.extend((more > 0).then(|| format!("{more} more services have no member")));
         notes
+    }
+
+    /// Returns why `rule` may not do what its author means, beside `all` rules of its service.
+    fn doubt(&self, rule: &AccessRule, all: &[AccessRule]) -> Option<String> {
+        let other_cluster = rule.from.conditions().into_iter().find_map(|condition| match condition {
+            Allow::Id(pattern) if pattern.cluster != *self.cluster => Some(&pattern.cluster),
+            _ => None,
+        });
+        let is_outlasted = || all.iter().any(|other| other.from == rule.from && other.until.is_none());
+        Some(match other_cluster {
+            _ if !rule.is_valid_at(self.now) => "has ended".to_owned(),
+            _ if matches!(rule.from, Allow::Not(_)) => {
+                "admits all others, because any entry of a list suffices; to narrow a rule, use `all`"
+                    .to_owned()
+            }
+            _ if rule.until.is_some() && is_outlasted() => {
+                "ends nothing, because the same rule is there without `until`".to_owned()
+            }
+            Some(other) => format!("names the cluster {other}, and this is {}", self.cluster),
+            None => return None,
+        })
     }
 
     /// Returns a note for each service whose replicas enforce other rules than `wanted`, which a restore may have lost.
@@ -166,9 +202,10 @@ impl Traffic<'_> {
         let text = match &Vec::from_iter(ServiceName::all_in(&peer.sans))[..] {
             [service] if is_worker => format!("{}{service}", ServiceName::PREFIX),
             _ if name.starts_with("spiffe://") => name.to_owned(),
-            _ => match peer.sans.first()? {
-                certus_pki::San::Ip(address) => format!("ip:{address}"),
-                certus_pki::San::Dns(name) => format!("dns:{name}"),
+            _ => match peer.sans.first() {
+                Some(San::Ip(address)) => format!("ip:{address}"),
+                Some(San::Dns(name)) => format!("dns:{name}"),
+                None => format!("cn:{}", certified.1.common_name().filter(|name| !name.contains('*'))?),
             },
         };
         text.parse().ok().filter(|from| known.matches(from, self.cluster))

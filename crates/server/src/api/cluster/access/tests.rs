@@ -60,6 +60,7 @@ fn a_rule_names_the_callers_that_would_notice() {
         ("a", "a@100", true, "-[jwt:a] x, +[]"),
         ("a c@20", "a", true, "-[]"),
         ("a", "a c", true, "+[jwt:c]"),
+        ("b", "", true, "-[jwt:b] jwt:a x"),
         ("a b", "c", false, "-[], -[], +[]"),
     ] {
         let (changes, wanted) = (rules(before).changes_to(&rules(after)), rules(after));
@@ -79,13 +80,30 @@ fn a_plan_says_where_a_rule_has_no_effect() {
     let typo = AccessRule { from: "service:paymnts".parse().unwrap(), until: Some(UnixTime::from_secs(NOW)) };
     let changes = AccessRules::default().changes_to(&[("db".parse().unwrap(), typo)].into_iter().collect());
     let services = BTreeSet::from(["db", "payments"].map(|name| name.parse().unwrap()));
-    let notes = with_traffic("", false, |traffic| traffic.notes(&changes, &services));
+    let notes =
+        with_traffic("", false, |traffic| traffic.notes(&changes, &AccessRules::default(), &services));
     let expected =
         ["`sql` of db-1 has its own `allow`", "has ended", "service:paymnts; did you mean service:payments?"];
     assert!(
         notes.len() == 3 && notes.iter().zip(expected).all(|(note, part)| note.contains(part)),
         "{notes:?}"
     );
+}
+
+#[test]
+fn a_plan_names_a_rule_that_does_more_or_less_than_it_seems_to() {
+    let rule =
+        |from: Allow| AccessRules::from_iter([("db".parse().unwrap(), AccessRule { from, until: None })]);
+    for (wanted, expected) in [
+        (rule(Allow::Not(Box::new(Allow::Bearer("a".into())))), "admits all others"),
+        (rule("spiffe://prd/worker/a".parse().unwrap()), "names the cluster prd"),
+        (rules("a a@200"), "ends nothing"),
+    ] {
+        let (changes, services) =
+            (AccessRules::default().changes_to(&wanted), BTreeSet::from(["db".parse().unwrap()]));
+        let notes = with_traffic("", true, |traffic| traffic.notes(&changes, &wanted, &services));
+        assert!(matches!(&notes[..], [note] if note.contains(expected)), "{notes:?}");
+    }
 }
 
 #[test]
