@@ -270,7 +270,7 @@ fn the_dry_run_knows_an_application_by_its_common_name() {
     let local = port();
     world.write("ann.yaml", &config.replace("LOCAL", &local.to_string()));
     let ann = world.daemon(&["agent", "start", "--data-dir", "agent", "--config", "ann.yaml"]);
-    ann.wait_for_log("the node runs");
+    ann.wait_for_log("the agent runs");
     until_answering(local, &["a"], || ann.log());
     let plan = || apply(&group, &[JOB], "--dry-run").stdout;
     until("the plan names her", || plan().contains("would shut out ann"), plan);
