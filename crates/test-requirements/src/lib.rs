@@ -1,4 +1,4 @@
-//! Requirements of tests beyond Rust and a C compiler: other programs, root, kernel features, free ports.
+//! Requirements of tests beyond Rust and a C compiler: other programs, root, kernel features, free ports, processor time.
 //!
 //! A test checks its requirements here, and returns if one is missing. Cargo counts it as passed, so
 //! `tests/summary.rs`, which runs last, lists the skipped tests. With `CERTUS_REQUIRE_INTEROP=1`, as in CI, a
@@ -16,6 +16,7 @@ pub use ports::{free_address, port, port_pair};
 pub use second_run::{NO_SECOND_RUN, no_second_run, takes_access_back};
 
 mod bounded;
+pub mod isolation;
 mod ports;
 mod second_run;
 

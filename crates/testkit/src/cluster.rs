@@ -18,7 +18,7 @@ use certus_server::{
 use certus_tls::{Clock, Credentials, Identity, Publisher, Snapshot};
 use certus_wire::v1;
 use tempfile::TempDir;
-use test_requirements::free_address;
+use test_requirements::{free_address, isolation};
 
 /// What a worker is started with.
 #[derive(Clone)]
@@ -116,6 +116,7 @@ impl Cluster {
 
     /// Starts a cluster in the past: all clocks are `days` behind until [`Cluster::today`].
     pub async fn days_ago(days: u32, leaf_lifetime: Lifetime, issuer_lifetime: Lifetime) -> Cluster {
+        isolation::wait_for_turn();
         let shift = Arc::new(AtomicI64::new(-i64::from(Lifetime::from_days(days).secs())));
         let clock = shifted(&shift);
         let dir = tempfile::tempdir().expect("a temporary directory");

@@ -8,7 +8,6 @@ pub(crate) mod approvals;
 pub(crate) mod cluster;
 pub(crate) mod go;
 pub(crate) mod harness;
-pub(crate) mod isolation;
 pub(crate) mod name_server;
 pub(crate) mod namespaces;
 pub(crate) mod openssl;

@@ -5,8 +5,8 @@ mod files;
 mod reference;
 
 use crate::support::harness::World;
-use crate::support::isolation;
 use reference::Book;
+use test_requirements::isolation;
 
 #[test]
 fn every_document_has_the_documented_format() {

@@ -144,7 +144,7 @@ fn a_wrong_pin_is_tried_once() {
 #[test]
 fn a_slow_or_silent_token_costs_no_election() {
     // The leader must keep its lease during hundreds of joins.
-    crate::support::isolation::wait_for_quiet();
+    test_requirements::isolation::wait_for_quiet();
     let Some(world) = with_tokens(&["one"]) else { return };
     let Some(option) = behind_module(&world) else { return };
     let (first, address) = (init(&world, &option), world.manager_address());

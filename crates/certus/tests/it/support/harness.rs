@@ -15,7 +15,7 @@ use serde_json::Value;
 pub(crate) use test_requirements::port;
 use test_requirements::{Bounded, invariant, skipped, takes_access_back};
 
-use crate::support::isolation;
+use test_requirements::isolation;
 
 /// Longer than anything takes on a busy machine; waiting usually ends much earlier.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);

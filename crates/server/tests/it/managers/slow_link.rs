@@ -91,6 +91,8 @@ async fn tokens_at(cluster: &Cluster, address: &str) -> Option<usize> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_behind_a_slow_link_catches_up_and_can_form_a_majority() {
+    // A call that times out is repeated, which adds to the load on the link.
+    test_requirements::isolation::wait_for_quiet();
     let mut cluster = Cluster::start().await;
     cluster.join_manager("m2").await;
     let target = Arc::new(OnceLock::new());

@@ -20,7 +20,7 @@ pub(crate) struct Killable {
 
 impl Killable {
     pub(crate) async fn init() -> (Killable, Operator) {
-        crate::support::isolation::wait_for_turn();
+        test_requirements::isolation::wait_for_turn();
         // Beside the build, because a temporary directory may be in memory, where fsync does nothing.
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let address = test_requirements::free_address();

@@ -28,8 +28,8 @@ thread_local! {
     static PERMIT: OnceCell<Permit> = const { OnceCell::new() };
 }
 
-/// Blocks until the test may start. `World::new` calls this; a test without a `World` calls it itself.
-pub(crate) fn wait_for_turn() {
+/// Blocks until the test may start. `World::new` and testkit's `Cluster` call this; other tests call it themselves.
+pub fn wait_for_turn() {
     let always = ALWAYS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from);
     start_once(|| {
         drop(wait(always, SPARE));
@@ -38,7 +38,7 @@ pub(crate) fn wait_for_turn() {
 }
 
 /// For a test whose own load fills the machine: waits until the others are idle, and starts none until this one ends.
-pub(crate) fn wait_for_quiet() {
+pub fn wait_for_quiet() {
     start_once(|| Some(wait(1, QUIET)));
 }
 
