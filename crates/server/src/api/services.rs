@@ -24,8 +24,8 @@ use super::tokens::tokens_to_wire;
 use crate::context::ManagerContext;
 use crate::public_port::crl_routes::ROOTS_PATH;
 
-/// How long the creation of a token waits for the issuers of other managers. Clients wait ten seconds for a
-/// reply.
+/// For how long after its start the creation of a token waits for the issuers of other managers. After five seconds, a
+/// client repeats the call at another manager.
 const READY_WITHIN: Duration = Duration::from_secs(4);
 const READY_CHECK: Duration = Duration::from_millis(100);
 /// The most requests for a renewal that wait for the log at once.
@@ -40,6 +40,7 @@ pub(super) async fn create_token(
     request: &v1::CreateServiceTokenRequest,
     by: SpiffeId,
 ) -> Result<v1::ServiceToken, Diagnostic> {
+    let ready_by = Instant::now() + READY_WITHIN;
     let explain = |error: StateError| error.explain();
     let names = request.sans.iter().map(|san| parsed("san", san)).collect::<Result<Vec<TokenName>, _>>();
     let (names, ranges) = TokenName::split(names?);
@@ -74,7 +75,7 @@ pub(super) async fn create_token(
     }
     info!(%token, %by, %expires_at, "EAB credentials created");
     // The secret is shown once, so no error may follow.
-    created.not_ready = not_ready(context).await.unwrap_or_default();
+    created.not_ready = not_ready(context, ready_by).await.unwrap_or_default();
     if let Some(directory) = context.acme.get().and_then(Option::as_ref).and_then(|acme| acme.directory.get())
     {
         created.directory.clone_from(directory);
@@ -86,12 +87,11 @@ pub(super) async fn create_token(
 
 /// Waits until this manager has tried to open its port, and every manager can issue certificates to services.
 /// Returns the managers that still cannot.
-async fn not_ready(context: &ManagerContext) -> Result<Vec<String>, Diagnostic> {
-    let begin = Instant::now();
+async fn not_ready(context: &ManagerContext, until: Instant) -> Result<Vec<String>, Diagnostic> {
     loop {
         let waiting = context.services.not_ready()?;
         let port_was_tried = context.acme.get().is_some() || context.public_port_fault.lock().is_some();
-        if (waiting.is_empty() && port_was_tried) || begin.elapsed() >= READY_WITHIN {
+        if (waiting.is_empty() && port_was_tried) || Instant::now() >= until {
             return Ok(waiting);
         }
         tokio::time::sleep(READY_CHECK).await;
