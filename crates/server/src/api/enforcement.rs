@@ -28,7 +28,7 @@ pub(super) async fn cluster_wide(
     mut request: v1::EnforcementRequest,
 ) -> Result<v1::EnforcementReply, Status> {
     let until = Instant::now() + Duration::from_millis(request.wait_ms.into()).min(WAIT_MAX);
-    let mut all = loop {
+    let (mut all, connected) = loop {
         // Read before the managers are polled: nodes that connect in between are covered by the next round.
         let (arrived, poll) = tokio::join!(context.view.connected_everywhere(), context.managers.poll());
         let poll = poll?;
@@ -41,8 +41,8 @@ pub(super) async fn cluster_wide(
             // Nobody else knows which nodes it had.
             all.moving.extend(offline(context, &arrived)?.0.into_iter().map(|offline| offline.node));
         }
-        // A node may have left since, because the change has distrusted its issuer.
-        let mut settled = arrived;
+        // A node may leave at any time to renew, because the change has distrusted its issuer.
+        let mut settled = arrived.clone();
         let epoch = certus_wire::epoch(request.epoch.as_ref());
         settled.retain(|_, node| {
             certus_wire::epoch(node.enforced.as_ref()) >= epoch || all.pending.contains(&node.node)
@@ -50,7 +50,15 @@ pub(super) async fn cluster_wide(
         all.moving = still_moving(context, &all.moving, &settled)?;
         let left = until.saturating_duration_since(Instant::now());
         if all.moving.is_empty() || left.is_zero() {
-            break all;
+            let connected = context.view.connected_everywhere().await;
+            all.offline = offline(context, &connected)?.0;
+            let was_here = |one: &v1::Offline| {
+                one.node.parse::<SpiffeId>().is_ok_and(|node| arrived.contains_key(&node))
+            };
+            // Only the next round tells whether a node that has left during this one is expected back.
+            if left.is_zero() || !all.offline.iter().any(was_here) {
+                break (all, connected);
+            }
         }
         tokio::time::sleep(POLL_INTERVAL.min(left)).await;
     };
@@ -58,12 +66,10 @@ pub(super) async fn cluster_wide(
     all.connected = all.connected.saturating_add(u32::try_from(all.moving.len()).unwrap_or(u32::MAX));
     all.pending.extend(all.moving.iter().cloned());
     all.pending.truncate(NAMED_MAX);
-    let (connected, restored) =
-        tokio::join!(context.view.connected_everywhere(), super::restored::everywhere(context));
+    let restored = super::restored::everywhere(context).await;
     let generation = certus_wire::epoch(request.epoch.as_ref()).generation;
     let ahead = connected.values().filter(|node| later_generation(node, generation).is_some());
     all.ahead = ahead.take(NAMED_MAX).map(|node| v1::Presence::clone(node)).collect();
-    all.offline = offline(context, &connected)?.0;
     all.gaps = gaps(context, &connected)?;
     // Commands of 0.1.0 read this.
     all.gaps_unknown = Some(v1::Names::default());
