@@ -4,6 +4,7 @@
 //! every replica reaches the same decision (I2).
 
 pub(crate) mod amendment;
+pub(crate) mod file_step;
 pub(crate) mod life_cycle;
 mod requester;
 pub(crate) mod service;

@@ -4,6 +4,7 @@
 //! authenticated client's attempt (I8), and nothing for an unauthenticated one (I6).
 
 mod feature;
+pub(crate) mod file;
 mod genesis;
 mod life_cycle;
 mod migration;
@@ -120,7 +121,12 @@ pub(crate) fn execute(
     if let Reply::Done { revision } | Reply::Revoked { revision, .. } = &mut reply {
         *revision = change_set.next_epoch().revision.max(*revision);
     }
-    Ok((reply, change_set.finish()?))
+    match command {
+        Command::LifeCycle(LifeCycleCommand::Apply { steps, by, .. }) if !steps.is_empty() => {
+            file::take_steps(view, change_set.finish()?, steps, (at, by, from))
+        }
+        _ => Ok((reply, change_set.finish()?)),
+    }
 }
 
 /// Adds audit records for the nodes that the command has revoked by their token, their rule, their address or an incident.

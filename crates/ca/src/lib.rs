@@ -89,9 +89,11 @@ pub use certus_subjects::{access, archive};
 pub use certus_subjects::{journal, limits, store};
 
 pub use command::amendment::Amendment;
+pub use command::file_step::FileStep;
 pub use command::life_cycle::{BeginGeneration, LifeCycleCommand};
 pub use command::service::ServiceCommand;
 pub use command::{Command, Genesis, UnrecordedCert};
+pub use decide::file::{Barrier, file_version, join_rule_barrier, workload_barrier};
 pub use decide::withdrawal::plan_withdrawal;
 pub use decide::{Decision, apply, apply_from, decide};
 pub use restore::{check_chain, distrust_unknown};

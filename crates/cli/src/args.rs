@@ -45,7 +45,7 @@ pub use cert::offline::{
 };
 pub use cert::renew::Renew;
 pub use cert::{CertCommand, Info, List, Revoke, Rotate, Selection, SortOrder};
-pub use cluster::access::{AccessCommand, Apply};
+pub use cluster::access::{AccessCommand, AccessLog, Apply};
 pub use cluster::backup::{Backup, Recover, Restore};
 pub use cluster::operators::{Operators, OperatorsCommand, SetPolicy};
 pub use cluster::{

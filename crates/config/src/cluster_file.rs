@@ -1,4 +1,6 @@
 //! `cluster.yaml`, the file of `certus apply`: reads it, writes it, and has its JSON Schema.
+//!
+//! Its join rules, workloads and settings are the options of commands, so those commands check their values.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -11,13 +13,48 @@ use serde_saphyr::Spanned;
 use crate::doc::Doc;
 use crate::reader::Reader;
 use crate::sections::allow::nested;
-use crate::value::{Text, Tree};
+use crate::value::{Branch, Text, Tree};
 use crate::value_schema;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawFile {
-    access: Option<Vec<RawRule>>,
+    #[serde(default, deserialize_with = "present")]
+    access: Option<Spanned<Option<Vec<RawRule>>>>,
+    #[serde(default, deserialize_with = "present")]
+    admit: Option<Tree>,
+    #[serde(default, deserialize_with = "present")]
+    workloads: Option<Tree>,
+    #[serde(default, deserialize_with = "present")]
+    settings: Option<Tree>,
+}
+
+/// The sections of a file; `None` for those that it lacks.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ClusterFile {
+    /// Who may call which service.
+    pub access: Option<AccessRules>,
+    /// The name of each join rule, with its options.
+    pub admit: Option<Vec<(Entry, Vec<Entry>)>>,
+    /// Each workload, with its patterns of workers.
+    pub workloads: Option<Vec<Entry>>,
+    /// The options of `cluster set`.
+    pub settings: Option<Vec<Entry>>,
+}
+
+/// A key with its values, as they were typed.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Entry {
+    /// The key.
+    pub key: String,
+    /// The file and the line, for an error.
+    pub place: String,
+    /// One scalar, the items of a list, or `NAME=VALUE` for each value in a map.
+    pub values: Vec<String>,
+    /// True if the values are those of a map.
+    pub is_map: bool,
+    /// True if a value is from the environment, so that no error may quote it (I7).
+    pub is_substituted: bool,
 }
 
 #[derive(Deserialize)]
@@ -39,19 +76,105 @@ pub fn parse(
     text: &str,
     path: &Path,
     lookup: &dyn Fn(&str) -> Option<String>,
-) -> Result<AccessRules, Diagnostic> {
-    let reader = Reader { text, path, lookup, files: RefCell::default() };
-    let Some(rules) = reader.document::<RawFile>()?.and_then(|file| file.access) else {
-        return Err(Diagnostic::new(error_code::CONFIGURATION, "the file has no list `access`")
-            .fact("file", path.display())
-            .hint("start from `certus apply --export`. To remove all rules, write `access: []`"));
+) -> Result<ClusterFile, Diagnostic> {
+    // The positions of scalars count from after the byte order mark.
+    let reader =
+        Reader { text: text.trim_start_matches('\u{feff}'), path, lookup, files: RefCell::default() };
+    let has_section = |raw: &RawFile| {
+        raw.access.is_some() || raw.admit.is_some() || raw.workloads.is_some() || raw.settings.is_some()
     };
-    let rules: AccessRules = rules.iter().map(|raw| reader.rule(raw)).collect::<Result<_, _>>()?;
-    rules.check().map_err(|why| why.fact("file", path.display()))?;
-    Ok(rules)
+    let Some(raw) = reader.document::<RawFile>()?.filter(has_section) else {
+        return Err(Diagnostic::new(
+            error_code::CONFIGURATION,
+            "the file has none of `access`, `admit`, `workloads` and `settings`",
+        )
+        .fact("file", path.display())
+        .hint("start from `certus apply --export`"));
+    };
+    let join_rule =
+        |(name, options): &(Text, Tree)| Ok((reader.named(name), reader.entries(&name.value, options)?));
+    Ok(ClusterFile {
+        access: raw.access.map(|raw| reader.access(&raw)).transpose()?,
+        admit: raw
+            .admit
+            .map(|raw| reader.pairs("admit", &raw)?.iter().map(join_rule).collect::<Result<_, Diagnostic>>())
+            .transpose()?,
+        workloads: raw.workloads.map(|raw| reader.entries("workloads", &raw)).transpose()?,
+        settings: raw.settings.map(|raw| reader.entries("settings", &raw)).transpose()?,
+    })
 }
 
 impl Reader<'_> {
+    fn access(&self, raw: &Spanned<Option<Vec<RawRule>>>) -> Result<AccessRules, Diagnostic> {
+        let Some(rules) = &raw.value else {
+            return Err(self
+                .error_at(raw, "access: a list is missing")
+                .hint("to remove all rules, write `access: []`"));
+        };
+        let rules: AccessRules = rules.iter().map(|raw| self.rule(raw)).collect::<Result<_, _>>()?;
+        rules.check().map_err(|why| why.fact("file", self.path.display()))?;
+        Ok(rules)
+    }
+
+    fn pairs<'t>(&self, key: &str, raw: &'t Tree) -> Result<&'t [(Text, Tree)], Diagnostic> {
+        match &raw.value {
+            Branch::Map(pairs) => Ok(pairs),
+            _ => Err(self
+                .error_at(raw, &format!("{key}: a map is expected here"))
+                .hint("certus apply --help has an example")),
+        }
+    }
+
+    fn named(&self, key: &Text) -> Entry {
+        let place = format!("{}, line {}", self.path.display(), key.referenced.line());
+        Entry { key: key.value.clone(), place, ..Entry::default() }
+    }
+
+    fn entries(&self, section: &str, raw: &Tree) -> Result<Vec<Entry>, Diagnostic> {
+        let entry = |(key, raw): &(Text, Tree)| {
+            let mut entry = self.named(key);
+            match &raw.value {
+                Branch::Map(pairs) if !pairs.is_empty() => {
+                    entry.is_map = true;
+                    pairs.iter().try_for_each(|(name, raw)| {
+                        self.add_values(&mut entry, &format!("{}=", name.value), raw)
+                    })?
+                }
+                _ => self.add_values(&mut entry, "", raw)?,
+            }
+            Ok(entry)
+        };
+        self.pairs(section, raw)?.iter().map(entry).collect()
+    }
+
+    /// Adds a scalar, or the items of a list. An empty list is refused: without its claims, a rule would admit more.
+    fn add_values(&self, entry: &mut Entry, prefix: &str, raw: &Tree) -> Result<(), Diagnostic> {
+        let items = match &raw.value {
+            Branch::List(items) if !items.is_empty() => &items[..],
+            _ => std::slice::from_ref(raw),
+        };
+        for item in items {
+            let Branch::Scalar(parsed) = &item.value else {
+                return Err(self.error_at(item, &format!("{}: a value is expected here", entry.key)));
+            };
+            let value = self.expanded(item, self.plain_word(item).unwrap_or(parsed))?;
+            entry.is_substituted |= value.substituted;
+            entry.values.push(format!("{prefix}{}", value.text));
+        }
+        Ok(())
+    }
+
+    /// Returns an unquoted word as it was typed. YAML would turn the claim `1.10` into `1.1`, and `no` into `false`.
+    fn plain_word(&self, raw: &Tree) -> Option<&str> {
+        let Branch::Scalar(parsed) = &raw.value else { return None };
+        let span = raw.defined.span();
+        let start = usize::try_from(span.byte_offset()?).ok()?;
+        let typed = self.text.get(start..start + usize::try_from(span.byte_len()?).ok()?)?;
+        let is_converted = parsed.parse::<f64>().is_ok() || parsed.parse::<bool>().is_ok();
+        (is_converted && typed.chars().all(|c| c.is_ascii_alphanumeric() || "+-._".contains(c)))
+            .then_some(typed)
+    }
+
     fn rule(&self, raw: &RawRule) -> Result<(ServiceName, AccessRule), Diagnostic> {
         let to = self.value(&raw.to)?;
         let name = to.text.strip_prefix(ServiceName::PREFIX).unwrap_or(&to.text);
@@ -74,17 +197,17 @@ impl Reader<'_> {
     }
 }
 
-/// Returns the file that has these rules, with one item for each.
-pub fn document(rules: &AccessRules) -> Doc {
+/// Returns the file with one item for each of these rules, and then the other `sections`.
+pub fn document(rules: &AccessRules, sections: Vec<(&'static str, Doc)>) -> Doc {
     let item = |(to, rule): (&ServiceName, &AccessRule)| {
         let keys = [("to", Doc::Text(format!("{}{to}", ServiceName::PREFIX))), ("from", nested(&rule.from))];
         Doc::Map(keys.into_iter().chain(rule.until.map(|until| ("until", Doc::text(until)))).collect())
     };
-    Doc::Map(vec![("access", Doc::List(rules.iter().map(item).collect()))])
+    Doc::Map([("access", Doc::List(rules.iter().map(item).collect()))].into_iter().chain(sections).collect())
 }
 
-/// Returns the schema (JSON Schema 2020-12).
-pub fn schema() -> Value {
+/// Returns the schema (JSON Schema 2020-12), with those of a join rule and of the settings.
+pub fn schema(join_rule: &Value, settings: &Value) -> Value {
     let rule = json!({
         "type": "object",
         "additionalProperties": false,
@@ -101,8 +224,17 @@ pub fn schema() -> Value {
         "description": "The file of `certus apply`",
         "type": "object",
         "additionalProperties": false,
-        "required": ["access"],
-        "properties": { "access": { "type": "array", "description": "who may call which service", "items": rule } },
+        "minProperties": 1,
+        "properties": {
+            "access": { "type": "array", "description": "who may call which service", "items": rule },
+            "admit": { "type": "object", "description": "the join rules, by name", "additionalProperties": join_rule },
+            "workloads": {
+                "type": "object",
+                "description": "the workers on which each workload may run, as db-1 or db-*",
+                "additionalProperties": { "type": ["string", "array"], "items": { "type": "string" }, "minItems": 1 },
+            },
+            "settings": settings,
+        },
         "$defs": { "allow": value_schema::allow() },
     })
 }
@@ -112,7 +244,7 @@ mod tests {
     use super::*;
 
     fn parsed(text: &str) -> Result<AccessRules, Diagnostic> {
-        parse(text, Path::new("cluster.yaml"), &|_| None)
+        parse(text, Path::new("cluster.yaml"), &|_| None).map(|file| file.access.unwrap())
     }
 
     const FILE: &str = "access:
@@ -126,10 +258,10 @@ mod tests {
         let rules = parsed(FILE).unwrap();
         assert_eq!(rules.count(), 3);
         for rules in [rules, AccessRules::default()] {
-            assert_eq!(parsed(&document(&rules).to_yaml()).unwrap(), rules);
+            assert_eq!(parsed(&document(&rules, Vec::new()).to_yaml()).unwrap(), rules);
         }
         let rules = parsed(&FILE.replace("$${b}", "b")).unwrap();
-        assert_eq!(parsed(&serde_json::to_string(&document(&rules)).unwrap()).unwrap(), rules);
+        assert_eq!(parsed(&serde_json::to_string(&document(&rules, Vec::new())).unwrap()).unwrap(), rules);
     }
 
     #[test]
@@ -144,11 +276,24 @@ mod tests {
     }
 
     #[test]
+    fn the_values_of_options_stay_as_they_were_typed() {
+        let text = "\u{feff}# é\r\nadmit:\r\n  ci: {claim: {v: 1.10, land: no, id: [007, 0x1f, 12345678901234567890123, '1.0']}}";
+        let file = parse(text, Path::new("f"), &|_| None).unwrap();
+        let expected = ["v=1.10", "land=no", "id=007", "id=0x1f", "id=12345678901234567890123", "id=1.0"];
+        assert_eq!(file.admit.unwrap()[0].1[0].values, expected);
+    }
+
+    #[test]
     fn a_bad_file_is_refused_with_its_line_and_key() {
         let rule = |keys: &str| format!("access:\n  - {{to: db, from: any}}\n  - {{{keys}}}");
         for (text, expected) in [
-            (String::new(), &["has no list `access`"][..]),
-            ("access:\n".to_owned(), &["has no list `access`"]),
+            (String::new(), &["has none of `access`"][..]),
+            ("access:\n".to_owned(), &["line 1", "access: []"]),
+            ("access: []\nadmit:\n".to_owned(), &["line 2", "a value is missing"]),
+            ("admit: [deploy]".to_owned(), &["line 1", "admit: a map"]),
+            ("admit:\n  deploy:\n    claim: {groups: []}".to_owned(), &["line 3", "claim: a value"]),
+            ("workloads:\n  db: a\n  db: b".to_owned(), &["line 3"]),
+            (rule("to: db, from: "), &["line 3", "a value is missing"]),
             ("acess: []".to_owned(), &["line 1", "meant", "access"]),
             (rule("to: db"), &["line 3", "missing key `from`"]),
             (rule("to: db, form: any"), &["line 3", "meant", "from"]),

@@ -15,6 +15,8 @@ pub enum Doc {
     List(Vec<Doc>),
     /// Keys with their values.
     Map(Vec<(&'static str, Doc)>),
+    /// Names that users have chosen, with their values.
+    Named(Vec<(String, Doc)>),
 }
 
 impl Doc {
@@ -49,6 +51,12 @@ impl Doc {
                     value.write_after_key(out, depth);
                 }
             }
+            Doc::Named(pairs) => {
+                for (name, value) in pairs {
+                    *out += &format!("{indent}{}:", scalar(name));
+                    value.write_after_key(out, depth);
+                }
+            }
             Doc::List(list) => {
                 for item in list {
                     out.push_str(&indent);
@@ -75,6 +83,10 @@ impl Doc {
                 out.push('\n');
                 self.write(out, depth + 1);
             }
+            Doc::Named(pairs) if !pairs.is_empty() => {
+                out.push('\n');
+                self.write(out, depth + 1);
+            }
             Doc::List(list) if list.iter().any(|item| matches!(item, Doc::Map(_))) => {
                 out.push('\n');
                 self.write(out, depth + 1);
@@ -94,6 +106,10 @@ impl Doc {
             Doc::Flag(flag) => flag.to_string(),
             Doc::Number(number) => number.to_string(),
             Doc::List(list) => format!("[{}]", list.iter().map(Doc::inline).collect::<Vec<_>>().join(", ")),
+            Doc::Named(pairs) => {
+                let pairs = pairs.iter().map(|(name, value)| format!("{}: {}", scalar(name), value.inline()));
+                format!("{{{}}}", Vec::from_iter(pairs).join(", "))
+            }
             Doc::Map(pairs) => {
                 let pairs: Vec<_> =
                     pairs.iter().map(|(key, value)| format!("{key}: {}", value.inline())).collect();
@@ -122,6 +138,7 @@ impl Serialize for Doc {
             Doc::Flag(flag) => serializer.serialize_bool(*flag),
             Doc::Number(number) => serializer.serialize_u64(*number),
             Doc::List(list) => serializer.collect_seq(list),
+            Doc::Named(pairs) => serializer.collect_map(pairs.iter().map(|(name, value)| (name, value))),
             Doc::Map(pairs) => {
                 let mut map = serializer.serialize_map(Some(pairs.len()))?;
                 for (key, value) in pairs {

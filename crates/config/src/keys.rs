@@ -417,6 +417,8 @@ sections! {
         alpn: Option<Tree> = "`http/1.1`, `h2`", || one_or_more(&text());
         /// who may connect
         allow: Option<Tree> = "with `service` the cluster's access rules, with `forward` nobody, else everybody", || section("allow");
+        /// whether each connection gets a line in `access.jsonl` in the data directory
+        access_log: Option<Text> = "only those of operators", flag;
         /// bearer tokens that are accepted instead of certificates; with `mtls: false`, not over `tcp`
         bearer: Option<RawBearer> = "none", || section("bearer");
         /// no TLS here, because a proxy in front terminates it; not with `tls`, not with `quic`

@@ -3,7 +3,7 @@
 use strsim::osa_distance;
 
 /// Returns the known word that `given` misspells, if one is close enough.
-pub(crate) fn nearest<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let close = known.into_iter().filter(|word| is_misspelt(given, word));
     close.min_by_key(|word| (osa_distance(given, word), *word))
 }

@@ -74,6 +74,10 @@ impl<'de> Visitor<'de> for BranchVisitor {
         Ok(Branch::Scalar(text.to_owned()))
     }
 
+    fn visit_unit<E: serde::de::Error>(self) -> Result<Branch, E> {
+        Err(E::custom("a value is missing"))
+    }
+
     fn visit_bool<E: serde::de::Error>(self, value: bool) -> Result<Branch, E> {
         Ok(Branch::Scalar(value.to_string()))
     }
@@ -83,6 +87,10 @@ impl<'de> Visitor<'de> for BranchVisitor {
     }
 
     fn visit_u64<E: serde::de::Error>(self, value: u64) -> Result<Branch, E> {
+        Ok(Branch::Scalar(value.to_string()))
+    }
+
+    fn visit_u128<E: serde::de::Error>(self, value: u128) -> Result<Branch, E> {
         Ok(Branch::Scalar(value.to_string()))
     }
 

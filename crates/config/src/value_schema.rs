@@ -71,7 +71,7 @@ pub(super) fn allow() -> Value {
     json!({
         "description": "who may connect; a list means any of its conditions",
         "anyOf": [
-            { "type": "string", "description": "any, plaintext, a SPIFFE ID, dns:, ip:, uri:, key: or agent:" },
+            { "type": "string", "description": "any, plaintext, a SPIFFE ID, service:, dns:, ip:, uri:, cn:, key:, jwt: or agent:" },
             several,
             combined("all", &several),
             combined("any", &several),

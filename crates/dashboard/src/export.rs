@@ -1,5 +1,6 @@
 //! The table of a page as CSV (RFC 4180) or JSON, with whole identities and times.
 
+use certus_client::view::csv::line;
 use certus_pki::escape;
 
 use crate::page::{Cell, Style, Table};
@@ -9,11 +10,8 @@ type Column = (&'static str, usize, bool);
 
 pub(crate) fn csv(table: &Table) -> String {
     let columns = columns(table);
-    let line = |value: &dyn Fn(&Column) -> String| {
-        Vec::from_iter(columns.iter().map(|column| field(&value(column)))).join(",") + "\r\n"
-    };
-    let rows = table.rows.iter().map(|row| line(&|column| value(row, column).to_owned()));
-    std::iter::once(line(&|(heading, ..)| (*heading).to_owned())).chain(rows).collect()
+    let rows = table.rows.iter().map(|row| line(columns.iter().map(|column| value(row, column))));
+    std::iter::once(line(columns.iter().map(|(heading, ..)| heading))).chain(rows).collect()
 }
 
 pub(crate) fn json(table: &Table) -> String {
@@ -40,32 +38,4 @@ fn columns(table: &Table) -> Vec<Column> {
 
 fn value<'a>(row: &'a [Cell], &(_, place, is_second): &Column) -> &'a str {
     if is_second { &row[place].below } else { row[place].value() }
-}
-
-/// Quotes a field. An apostrophe keeps spreadsheets from taking it for a formula, also where they split at semicolons.
-fn field(value: &str) -> String {
-    let mut text = String::new();
-    let mut is_start = true;
-    for c in escape::line(value).chars() {
-        if is_start && "=+-@＝＋－＠".contains(c) {
-            text.push('\'');
-        }
-        is_start = c == ';' || (is_start && (c.is_whitespace() || c == '"'));
-        text.push(c);
-    }
-    format!("\"{}\"", text.replace('"', "\"\""))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_field_is_a_formula_or_ends_its_row() {
-        let fields = ["=1+1", " @a", "\t-2", "a;=b", "a\"\r\n=b", "web-1"].map(field);
-        assert_eq!(
-            fields,
-            [r#""'=1+1""#, r#"" '@a""#, r#""\t-2""#, r#""a;'=b""#, r#""a""\r\n=b""#, r#""web-1""#]
-        );
-    }
 }

@@ -11,11 +11,12 @@ pub(crate) use cell::{Cell, Field, Form, Style, Tone};
 pub(crate) use message::{Message, facts_of};
 
 /// The navigation.
-pub(crate) const SECTIONS: [(&str, &str); 13] = [
+pub(crate) const SECTIONS: [(&str, &str); 14] = [
     ("/", "Overview"),
     ("/map", "Map"),
     ("/explain", "Explain"),
     ("/access", "Access"),
+    ("/access-log", "Access log"),
     ("/nodes", "Nodes"),
     ("/certs", "Certificates"),
     ("/workloads", "Workloads"),

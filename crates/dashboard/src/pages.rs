@@ -31,6 +31,7 @@ pub(crate) async fn show(visit: &Visit) -> Result<Option<Page>, Diagnostic> {
         "/tokens" => tokens::tokens(visit).await,
         "/accounts" => tokens::accounts(visit).await,
         "/access" => access::list(visit).await,
+        "/access-log" => access::log(visit).await,
         "/rules" => rules::list(visit).await,
         "/workloads" => workloads::list(visit).await,
         "/search" => search::show(visit).await,

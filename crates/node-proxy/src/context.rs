@@ -28,6 +28,8 @@ use crate::plaintext_clients::PlaintextClients;
 use crate::postgres_sessions::PostgresSessions;
 use crate::spec::access::Access;
 use crate::tokens::SharedKeys;
+use crate::traffic::calls::Calls;
+use crate::traffic::lines::Lines;
 
 /// The ALPN protocol of a stream without an end-to-end session.
 pub(crate) const ALPN: &[u8] = b"certus/1";
@@ -67,6 +69,12 @@ pub struct ProxyContext {
     pub(crate) postgres_sessions: PostgresSessions,
     /// The counts for the reports to the managers.
     pub(crate) links: Arc<Links>,
+    /// The sums for the managers' access log.
+    #[doc(hidden)]
+    pub calls: Calls,
+    /// Takes the line of each connection.
+    #[doc(hidden)]
+    pub lines: Option<Lines>,
     /// The replicas of the services that the peers call.
     pub(crate) directory: Directory,
     /// The cluster's access rules.
@@ -98,6 +106,8 @@ impl ProxyContext {
             bearer_keys: SharedKeys::default(),
             postgres_sessions: PostgresSessions::default(),
             links: links.clone(),
+            calls: Calls::default(),
+            lines: None,
             directory: Directory::default(),
             access: Access::new(links),
             availability: Arc::default(),

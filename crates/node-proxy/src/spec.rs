@@ -240,6 +240,8 @@ pub struct ListenerSpec {
     pub allow: Allow,
     /// With `service`, the cluster's access rules of that service replace `allow`.
     pub follows_rules: bool,
+    /// Whether each connection gets a line in the node's `access.jsonl`. By default, only those of operators do.
+    pub access_log: Option<bool>,
     /// The bearer tokens that are accepted instead of certificates; not over `tcp`, which has no place for
     /// them.
     pub bearer: Option<BearerSpec>,
@@ -305,6 +307,7 @@ impl ListenerSpec {
             alpn: Vec::new(),
             allow,
             follows_rules: false,
+            access_log: None,
             bearer: None,
             tls: TlsSpec::cluster(),
             acme: None,

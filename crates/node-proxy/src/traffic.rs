@@ -1,6 +1,8 @@
 //! The report that a node sends to the managers: its listeners and peer entries, and its links with their live
 //! connections.
 
+pub mod calls;
+pub mod lines;
 pub mod offers;
 
 use std::cmp::Reverse;
@@ -48,6 +50,8 @@ pub async fn publish(
             let proxy = shared.read().await;
             let is_on = *is_on.borrow_and_update();
             proxy.context.links.is_off.store(!is_on, Ordering::Relaxed);
+            let listeners = proxy.listeners.iter().map(|running| running.current.get().pair());
+            proxy.context.calls.advance(listeners, is_on, proxy.context.wallet.own().now());
             let off = v1::Traffic { off: true, ..v1::Traffic::default() };
             (Arc::clone(&proxy.context.links), Some(if is_on { proxy.traffic(since) } else { off }))
         };
@@ -73,6 +77,12 @@ impl Proxy {
     #[doc(hidden)]
     pub fn access(&self) -> crate::Access {
         self.context.access.clone()
+    }
+
+    /// Returns the sums for the managers' access log.
+    #[doc(hidden)]
+    pub fn calls(&self) -> calls::Calls {
+        self.context.calls.clone()
     }
 
     fn traffic(&self, since: UnixTime) -> v1::Traffic {

@@ -1,7 +1,8 @@
-//! Writes a node's audit events to files: one JSON object a line, in two files of limited size.
+//! Writes a node's audit events and its connections to files: one JSON object a line, in two files of limited size.
 //!
 //! Nothing proves that lines were not changed afterwards. For that, send them to another machine.
 
+pub(crate) mod connections;
 pub(crate) mod dedup;
 
 use std::fs::File;
@@ -82,6 +83,8 @@ async fn write(writer: Option<Writer>, lines: Vec<Line>) -> Option<Writer> {
 
 struct Writer {
     dir: PathBuf,
+    /// The newer file first.
+    names: [&'static str; 2],
     /// The newer file and its length.
     file: Option<(File, u64)>,
     throttle: LogThrottle,
@@ -92,27 +95,31 @@ struct Writer {
 
 impl Writer {
     fn new(dir: PathBuf, ownership: Ownership, metrics: Metrics) -> Writer {
-        Writer { dir, file: None, throttle: LogThrottle::default(), ownership, metrics }
+        Writer { dir, names: AUDIT_FILES, file: None, throttle: LogThrottle::default(), ownership, metrics }
     }
 
     fn write(&mut self, lines: &[Line]) {
         for line in lines {
             to_log(line);
-            let ownership = self.ownership.clone();
-            let written = ownership.write(|| self.append(&text(line))).unwrap_or(Ok(()));
-            self.metrics.task_failing(SideTask::AuditFile, written.is_err());
-            if let Err(error) = written {
-                self.file = None;
-                if let Some(before) = self.throttle.allow(Instant::now()) {
-                    let dir = self.dir.display();
-                    tracing::error!(%error, %dir, before, "cannot write audit events to the file");
-                }
+            self.write_text(&text(line));
+        }
+    }
+
+    fn write_text(&mut self, text: &str) {
+        let ownership = self.ownership.clone();
+        let written = ownership.write(|| self.append(text)).unwrap_or(Ok(()));
+        self.metrics.task_failing(SideTask::AuditFile, written.is_err());
+        if let Err(error) = written {
+            self.file = None;
+            if let Some(before) = self.throttle.allow(Instant::now()) {
+                let (dir, file) = (self.dir.display(), self.names[0]);
+                tracing::error!(%error, %dir, file, before, "cannot write audit events to the file");
             }
         }
     }
 
     fn append(&mut self, text: &str) -> io::Result<()> {
-        let [newer, older] = AUDIT_FILES.map(|name| self.dir.join(name));
+        let [newer, older] = self.names.map(|name| self.dir.join(name));
         if self.file.as_ref().is_some_and(|(_, bytes)| bytes + text.len() as u64 > AUDIT_FILE_BYTES_MAX) {
             self.file = None;
             std::fs::rename(&newer, &older)?;

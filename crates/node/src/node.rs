@@ -306,6 +306,11 @@ impl Startup {
         let credential_store = context.wallet.clone();
         let clear = context.clear.clone();
         let audit_events = failures.trail().subscribe();
+        let (lines, connections) = certus_node_proxy::traffic::lines::Lines::channel();
+        context.lines = Some(lines);
+        if self.member.is_some() {
+            context.calls.start(self.credentials.now());
+        }
         let clock = self.credentials.clock().clone();
         let proxy = Proxy::start(context, self.listeners, self.peers).await.map_err(StartError::Carry)?;
         let bound = Arc::new(parking_lot::Mutex::new(proxy.all_bound()));
@@ -335,6 +340,9 @@ impl Startup {
             workloads: crate::workloads::Workloads::default(),
             refused_reload: Arc::default(),
         };
+        let root = node.dir.as_ref().map(|dir| dir.root().to_owned());
+        let writing = (node.handover.ownership.clone(), node.metrics.clone());
+        node.tasks.spawn(crate::audit_file::connections::keep(root, connections, writing, node.stop.clone()));
         if let Some(dir) = &node.dir {
             let root = dir.root().to_owned();
             let ownership = node.handover.ownership.clone();

@@ -10,6 +10,7 @@ mod life_cycle;
 mod manager;
 
 // The calls of nodes, operators and other managers.
+mod access_log;
 mod admin_socket;
 mod admit;
 pub mod api;

@@ -353,6 +353,7 @@ impl Manager {
         if drained.is_err() {
             info!("calls were still under way when the manager stopped");
         }
+        certus_runtime::blocking(|| self.context.access_log.save());
         self.context.managers.announce_stop(nodes).await;
         self.context.state.replica.shutdown().await
     }

@@ -1,13 +1,13 @@
 //! Access rules: who may call each service. Workers enforce them.
 
-use certus_pki::{AccessChange, AccessRule, AccessRules, Epoch, Grant, ServiceName, SpiffeId, UnixTime};
+use certus_pki::{AccessChange, AccessRule, AccessRules, Epoch, ServiceName, SpiffeId, UnixTime};
 
+use crate::apps::RuleId;
 use crate::audit::{Event, LifeCycleEvent};
-use crate::decision::{Abort, ChangeSet, Refusal};
-use crate::format::Persist;
-use crate::nodes::require_grant;
+use crate::decision::{Abort, ChangeSet};
+use crate::format::{Document, Persist};
 use crate::store::{StoreError, View};
-use crate::tables::rows;
+use crate::tables::{Write, rows};
 use crate::{cluster, journal};
 
 /// The last `apply`.
@@ -32,13 +32,23 @@ rows! {
     APPLIED: Applied = "applied";
     /// By the name of the service.
     ACCESS[String]: ServiceAccess = "access/";
+    /// The last `apply` that has removed a workload rule. Another `apply` may add such a rule again.
+    DROPPED_WORKLOADS[RuleId]: Applied = "dropped workload/";
+}
+
+impl Applied {
+    /// Returns the write which records that this `apply` has removed a workload rule.
+    pub fn drops(&self, rule: RuleId) -> Write {
+        let row = DROPPED_WORKLOADS.at(rule);
+        Write::Put { table: row.table, key: row.key.into_owned(), value: self.encode() }
+    }
 }
 
 pub fn last_applied(view: &dyn View) -> Result<Option<Applied>, StoreError> {
     APPLIED.get(view)
 }
 
-/// Returns the version of the rules, on which a plan is based.
+/// Returns the version of the rules.
 pub fn version(view: &dyn View) -> Result<Epoch, StoreError> {
     Ok(last_applied(view)?.map(|applied| applied.epoch).unwrap_or_default())
 }
@@ -65,18 +75,9 @@ fn collected(rows: Vec<ServiceAccess>) -> AccessRules {
     rows.into_iter().flat_map(rules).collect()
 }
 
-/// Changes the rules, if they still have the version `base`. Each service has one change at most.
-pub fn apply(
-    change_set: &mut ChangeSet<'_>,
-    base: Epoch,
-    changes: &[AccessChange],
-    by: &SpiffeId,
-) -> Result<(), Abort> {
+/// Changes the rules. Each service has one change at most.
+pub fn apply(change_set: &mut ChangeSet<'_>, changes: &[AccessChange], by: &SpiffeId) -> Result<(), Abort> {
     let view = change_set.view;
-    require_grant(view, by, Grant::Admin)?;
-    if version(view)? != base {
-        return Err(Refusal::PlanOutdated.into());
-    }
     for change in changes {
         let row = ACCESS.at(change.service.as_str());
         let mut rules = row.get(view)?.map(|stored| stored.rules).unwrap_or_default();

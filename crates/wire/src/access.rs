@@ -1,4 +1,4 @@
-//! Access rules in the protocol, and their upload in parts.
+//! Access rules in the protocol, and the upload of a cluster's file in parts.
 
 use std::vec::IntoIter;
 
@@ -32,17 +32,29 @@ pub fn rules_from_wire(rules: &[v1::AccessRule]) -> Result<AccessRules, Malforme
     rules.iter().map(rule_from_wire).collect()
 }
 
-/// Cuts rules into parts that each fit a request.
-pub fn parts(rules: &AccessRules, base: Option<v1::Epoch>) -> Iter<IntoIter<v1::FilePart>> {
-    let (mut parts, mut access, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for rule in rules.iter().map(rule_to_wire) {
-        bytes += rule.encoded_len();
-        access.push(rule);
-        if bytes > REQUEST_BYTES_MAX / 2 {
-            parts.push(v1::FilePart { access: std::mem::take(&mut access), ..Default::default() });
-            bytes = 0;
+/// Cuts a whole file into parts that each fit a request.
+pub fn parts(mut file: v1::FilePart) -> Iter<IntoIter<v1::FilePart>> {
+    let empty = v1::FilePart::default;
+    let mut parts = Vec::from_iter(chunks(&mut file.access).map(|access| v1::FilePart { access, ..empty() }));
+    parts.extend(chunks(&mut file.admit).map(|admit| v1::FilePart { admit, ..empty() }));
+    parts.extend(chunks(&mut file.workloads).map(|workloads| v1::FilePart { workloads, ..empty() }));
+    parts.push(v1::FilePart { is_last: true, ..file });
+    stream::iter(parts)
+}
+
+/// Takes all items, in groups of about half a request. A larger item is alone in its group.
+fn chunks<T: Message>(items: &mut Vec<T>) -> IntoIter<Vec<T>> {
+    let (mut chunks, mut room) = (Vec::new(), 0);
+    for item in items.drain(..) {
+        let bytes = item.encoded_len();
+        if chunks.is_empty() || bytes > room {
+            chunks.push(Vec::new());
+            room = REQUEST_BYTES_MAX / 2;
+        }
+        room = room.saturating_sub(bytes);
+        if let Some(chunk) = chunks.last_mut() {
+            chunk.push(item);
         }
     }
-    parts.push(v1::FilePart { access, is_last: true, base });
-    stream::iter(parts)
+    chunks.into_iter()
 }

@@ -190,6 +190,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/ListAccess",
     "/certus.v1.Cluster/Plan",
     "/certus.v1.Cluster/Apply",
+    "/certus.v1.Cluster/ListCalls",
     "/certus.v1.Quorum/Replicate",
     "/certus.v1.Quorum/Snapshot",
     "/certus.v1.Quorum/Propose",
@@ -212,6 +213,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Quorum/DrainHere",
     "/certus.v1.Quorum/ReadSegment",
     "/certus.v1.Quorum/ListenersHere",
+    "/certus.v1.Quorum/CallHours",
 ];
 
 #[cfg(test)]

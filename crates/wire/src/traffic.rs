@@ -71,6 +71,21 @@ pub fn bound(traffic: &mut v1::Traffic, bytes_max: usize) {
     traffic.links = kept;
 }
 
+/// The period of a sum in the access log.
+pub const HOUR_SECS: i64 = 3_600;
+
+/// Returns the start of the hour of a time.
+pub fn hour_of(secs: i64) -> i64 {
+    secs.saturating_sub(secs.rem_euclid(HOUR_SECS))
+}
+
+/// Makes the texts of a sum short and printable.
+pub fn bound_sum(sum: &mut v1::CallSum) {
+    [&mut sum.service, &mut sum.listener, &mut sum.caller, &mut sum.member_of]
+        .into_iter()
+        .for_each(bound_text);
+}
+
 /// Makes a node's report of its gaps short and printable, and removes what only a manager may set.
 pub fn bound_gaps(gaps: &mut v1::Gaps) {
     gaps.node = String::new();

@@ -469,6 +469,9 @@ pub struct WatchReport {
     /// In the first report, if the node serves its metrics over mutual TLS.
     #[prost(message, optional, tag = "13")]
     pub metrics: ::core::option::Option<MetricsPort>,
+    /// The sums for the access log that have changed. A new stream repeats the recent ones.
+    #[prost(message, repeated, tag = "14")]
+    pub calls: ::prost::alloc::vec::Vec<CallReport>,
 }
 /// A port at which a node serves its metrics over mutual TLS.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4178,7 +4181,7 @@ pub struct AccessList {
     /// The rules that the reported callers lack.
     #[prost(message, repeated, tag = "4")]
     pub suggested: ::prost::alloc::vec::Vec<AccessRule>,
-    /// What the answer leaves out, or cannot know.
+    /// The limits of this answer, such as workers that do not report.
     #[prost(string, repeated, tag = "5")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -4187,28 +4190,62 @@ pub struct AccessList {
 pub struct FilePart {
     #[prost(message, repeated, tag = "1")]
     pub access: ::prost::alloc::vec::Vec<AccessRule>,
-    /// A stream that ends without such a part is refused.
+    /// A stream that ends without such a part is refused. It has the fields from `settings` on.
     #[prost(bool, tag = "2")]
     pub is_last: bool,
-    /// In the last part of an Apply: `base` of the plan.
-    #[prost(message, optional, tag = "3")]
-    pub base: ::core::option::Option<Epoch>,
+    #[prost(message, repeated, tag = "3")]
+    pub admit: ::prost::alloc::vec::Vec<SetRuleRequest>,
+    #[prost(message, repeated, tag = "4")]
+    pub workloads: ::prost::alloc::vec::Vec<WorkloadRequest>,
+    #[prost(message, optional, tag = "5")]
+    pub settings: ::core::option::Option<SetSettingsRequest>,
+    /// False for a section that the file lacks, and that stays as it is.
+    #[prost(bool, tag = "6")]
+    pub has_access: bool,
+    #[prost(bool, tag = "7")]
+    pub has_admit: bool,
+    #[prost(bool, tag = "8")]
+    pub has_workloads: bool,
+    /// In an Apply: `base` of the plan.
+    #[prost(bytes = "vec", tag = "9")]
+    pub base: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FilePlan {
     /// The version of the rules that were compared.
-    #[prost(message, optional, tag = "1")]
-    pub base: ::core::option::Option<Epoch>,
+    #[prost(bytes = "vec", tag = "1")]
+    pub base: ::prost::alloc::vec::Vec<u8>,
     #[prost(message, repeated, tag = "2")]
     pub changes: ::prost::alloc::vec::Vec<PlannedRule>,
     #[prost(string, repeated, tag = "3")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The number of the cluster's rules.
-    #[prost(uint64, tag = "4")]
-    pub rules_before: u64,
+    /// One sentence for each section that would lose more than half of its rules.
+    #[prost(string, repeated, tag = "4")]
+    pub shrinks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// True if the checklist asks for an `apply`, or the rules are withheld, even without `changes`.
     #[prost(bool, tag = "5")]
     pub is_due: bool,
+    /// The changes outside the section `access`, and their effects on certificates.
+    #[prost(message, repeated, tag = "6")]
+    pub steps: ::prost::alloc::vec::Vec<PlannedStep>,
+    #[prost(message, repeated, tag = "7")]
+    pub effects: ::prost::alloc::vec::Vec<Effect>,
+    /// One sentence for each rule of the file that `apply` does not put into force.
+    #[prost(string, repeated, tag = "8")]
+    pub skipped: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The change of a join rule, a workload or a setting.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlannedStep {
+    #[prost(string, tag = "1")]
+    pub section: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The values that differ. `before` is missing for an addition, `after` for a removal.
+    #[prost(string, optional, tag = "3")]
+    pub before: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "4")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlannedRule {
@@ -4223,11 +4260,6 @@ pub struct PlannedRule {
     /// For a removed rule: the callers of the service that the managers cannot judge.
     #[prost(string, repeated, tag = "4")]
     pub unknown: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ApplyReply {
-    #[prost(message, optional, tag = "1")]
-    pub epoch: ::core::option::Option<Epoch>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListenersRequest {
@@ -4254,7 +4286,7 @@ pub struct ListenerUse {
     pub name: ::prost::alloc::string::String,
     #[prost(bool, tag = "3")]
     pub follows_rules: bool,
-    /// What it enforces; missing if that is too long for a report.
+    /// The condition that it enforces; missing if that is too long for a report.
     #[prost(message, optional, tag = "4")]
     pub allow: ::core::option::Option<Condition>,
     #[prost(string, repeated, tag = "5")]
@@ -4275,6 +4307,121 @@ pub struct CallerUse {
     /// True if `allow` has refused its last attempt.
     #[prost(bool, tag = "4")]
     pub refused: bool,
+    /// Its connections of the last day in the access log.
+    #[prost(uint64, tag = "5")]
+    pub recent: u64,
+}
+/// The calls that one process of a worker has accepted in one hour. Its numbers only grow, so a report can be repeated.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CallReport {
+    /// The start of the hour.
+    #[prost(int64, tag = "1")]
+    pub hour: i64,
+    /// Identifies the process. A later process has a larger value.
+    #[prost(uint64, tag = "2")]
+    pub run: u64,
+    /// True if the hour or the process has ended, and no further sum follows.
+    #[prost(bool, tag = "3")]
+    pub is_final: bool,
+    /// True if calls were left out.
+    #[prost(bool, tag = "4")]
+    pub is_partial: bool,
+    #[prost(message, repeated, tag = "5")]
+    pub sums: ::prost::alloc::vec::Vec<CallSum>,
+}
+/// The connections of one caller at one listener.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CallSum {
+    /// Empty for a listener without a service.
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub listener: ::prost::alloc::string::String,
+    /// Empty in the sum that only states that the listener has existed.
+    #[prost(string, tag = "3")]
+    pub caller: ::prost::alloc::string::String,
+    /// The services in the caller's certificate, separated by spaces.
+    #[prost(string, tag = "4")]
+    pub member_of: ::prost::alloc::string::String,
+    /// The new connections and streams. Zero if the caller has only kept one open.
+    #[prost(uint64, tag = "5")]
+    pub connections: u64,
+    #[prost(int64, tag = "6")]
+    pub first_at: i64,
+    #[prost(int64, tag = "7")]
+    pub last_at: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListCallsRequest {
+    /// Selects the hours that overlap this period.
+    #[prost(int64, tag = "1")]
+    pub since: i64,
+    #[prost(int64, tag = "2")]
+    pub until: i64,
+    /// Filters; empty for all. `node` is the id of a worker, and `caller` a name or `service:NAME`.
+    #[prost(string, tag = "3")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub caller: ::prost::alloc::string::String,
+    /// True for one row for each hour, false for the sums of the page.
+    #[prost(bool, tag = "6")]
+    pub hourly: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CallList {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<CallRow>,
+    #[prost(message, repeated, tag = "2")]
+    pub gaps: ::prost::alloc::vec::Vec<CallGap>,
+    #[prost(string, repeated, tag = "3")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// `since` of the next page.
+    #[prost(int64, optional, tag = "4")]
+    pub next: ::core::option::Option<i64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CallRow {
+    /// With `hourly`, the start of the hour.
+    #[prost(int64, optional, tag = "1")]
+    pub hour: ::core::option::Option<i64>,
+    /// The worker, if the listener has no service or the request names a worker.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub sum: ::core::option::Option<CallSum>,
+}
+/// An hour in which calls may be missing.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CallGap {
+    #[prost(int64, tag = "1")]
+    pub hour: i64,
+    /// `no_reports`, `unfinished` or `partial`.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// The ids of the first workers that it concerns.
+    #[prost(string, repeated, tag = "3")]
+    pub workers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CallHoursRequest {
+    /// The caller's hours, and the digests of their files.
+    #[prost(int64, repeated, tag = "1")]
+    pub hours: ::prost::alloc::vec::Vec<i64>,
+    #[prost(fixed64, repeated, tag = "2")]
+    pub digests: ::prost::alloc::vec::Vec<u64>,
+    /// Only the hours before this time.
+    #[prost(int64, tag = "3")]
+    pub before: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CallHourList {
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub files: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// `before` of the next request, if more hours differ.
+    #[prost(int64, optional, tag = "2")]
+    pub next: ::core::option::Option<i64>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -5065,12 +5212,19 @@ pub mod cluster_client {
         pub fn apply(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::FilePart>,
-        ) -> rpc::Reply<'_, super::ApplyReply> {
+        ) -> rpc::Reply<'_, super::EventReply> {
             self.0
                 .client_streaming(
                     "/certus.v1.Cluster/Apply",
                     request.into_streaming_request(),
                 )
+        }
+        /// One page of the access log.
+        pub fn list_calls(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListCallsRequest>,
+        ) -> rpc::Reply<'_, super::CallList> {
+            self.0.unary("/certus.v1.Cluster/ListCalls", request.into_request())
         }
     }
 }
@@ -5336,7 +5490,12 @@ pub mod cluster_server {
         async fn apply(
             &self,
             request: tonic::Request<rpc::Incoming<super::FilePart>>,
-        ) -> Result<tonic::Response<super::ApplyReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::EventReply>, tonic::Status>;
+        /// One page of the access log.
+        async fn list_calls(
+            &self,
+            request: tonic::Request<super::ListCallsRequest>,
+        ) -> Result<tonic::Response<super::CallList>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct ClusterServer {
@@ -5592,6 +5751,9 @@ pub mod cluster_server {
                         |service, request| service.apply(request),
                     )
                 }
+                "/certus.v1.Cluster/ListCalls" => {
+                    call.unary(service, |service, request| service.list_calls(request))
+                }
                 _ => call.unimplemented(),
             }
         }
@@ -5790,6 +5952,13 @@ pub mod quorum_client {
         ) -> rpc::Reply<'_, super::ListenerList> {
             self.0.unary("/certus.v1.Quorum/ListenersHere", request.into_request())
         }
+        /// The hours of the access log in which this manager differs from the caller, the newest first.
+        pub fn call_hours(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CallHoursRequest>,
+        ) -> rpc::Reply<'_, super::CallHourList> {
+            self.0.unary("/certus.v1.Quorum/CallHours", request.into_request())
+        }
     }
 }
 pub mod quorum_server {
@@ -5915,6 +6084,11 @@ pub mod quorum_server {
             &self,
             request: tonic::Request<super::ListenersRequest>,
         ) -> Result<tonic::Response<super::ListenerList>, tonic::Status>;
+        /// The hours of the access log in which this manager differs from the caller, the newest first.
+        async fn call_hours(
+            &self,
+            request: tonic::Request<super::CallHoursRequest>,
+        ) -> Result<tonic::Response<super::CallHourList>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct QuorumServer {
@@ -6031,6 +6205,9 @@ pub mod quorum_server {
                         service,
                         |service, request| service.listeners_here(request),
                     )
+                }
+                "/certus.v1.Quorum/CallHours" => {
+                    call.unary(service, |service, request| service.call_hours(request))
                 }
                 _ => call.unimplemented(),
             }

@@ -329,8 +329,15 @@ pub enum LifeCycleCommand {
     } = 120,
     /// Records that the requester has deleted its copy of the key that decrypts the offline root's key. By a manager.
     ConfirmKeyDeletion { root: Sha256, by: SpiffeId } = 124,
-    /// Changes the access rules, if they still have the version `base`. By an admin.
-    Apply { base: certus_pki::Epoch, access: Vec<certus_pki::AccessChange>, by: SpiffeId } = 125,
+    /// Makes the cluster match a file, all or nothing. By an admin.
+    Apply {
+        /// The [`file_version`](crate::file_version) that the file was compared with.
+        base: Sha256,
+        /// `None` leaves the access rules as they are, also if they are withheld.
+        access: Option<Vec<certus_pki::AccessChange>>,
+        steps: Vec<super::file_step::FileStep>,
+        by: SpiffeId,
+    } = 125,
     /// Takes a step of the archive. By a manager.
     Archive { step: ArchiveStep, by: SpiffeId } = 123,
     /// Marks a task of the checklist as done. By an admin.

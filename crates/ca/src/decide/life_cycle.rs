@@ -10,7 +10,7 @@ use certus_subjects::roots::{self, ROOT_PLACES};
 use certus_subjects::store::{StoreError, View};
 use certus_subjects::suspensions::Suspendable;
 use certus_subjects::tokens::{self, readmit};
-use certus_subjects::{access, archive, checklist, issuers, rules, settings};
+use certus_subjects::{archive, checklist, issuers, rules, settings};
 
 use super::feature;
 use crate::command::life_cycle::LifeCycleCommand;
@@ -41,7 +41,9 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         }
         LifeCycleCommand::Archive { step, .. } => return archive::step(change_set, *step, by),
         LifeCycleCommand::ConfirmKeyDeletion { root, .. } => roots::note_key_deletion(change_set, root, by)?,
-        LifeCycleCommand::Apply { base, access, .. } => access::apply(change_set, *base, access, by)?,
+        LifeCycleCommand::Apply { base, access, steps, .. } => {
+            super::file::begin(change_set, base, access.as_deref(), steps, by)?
+        }
         LifeCycleCommand::RetireIssuer { issuer, .. } => issuers::retire(change_set, issuer)?,
         LifeCycleCommand::DisownIssuer { issuer, .. } => issuers::disown(change_set, issuer, by)?,
         LifeCycleCommand::ReportCompromise { node, salt, cert, .. } => {
@@ -194,7 +196,9 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::Readmit(create) | Command::HandOver { create, .. } => {
             return tokens::creation_event(view, &create);
         }
-        Command::Apply { access, .. } => LifeCycleEvent::FileApplied { services: access.len() as u64 },
+        Command::Apply { access, .. } => {
+            LifeCycleEvent::FileApplied { services: access.map_or(0, |access| access.len() as u64) }
+        }
         Command::RetireIssuer { issuer, .. } => LifeCycleEvent::IssuerEnded { issuer, distrusted: false },
         Command::DisownIssuer { issuer, .. } | Command::DistrustIssuer { issuer, .. } => {
             LifeCycleEvent::IssuerEnded { issuer, distrusted: true }

@@ -77,7 +77,7 @@ pub(crate) fn note_tasks(
             LifeCycleCommand::DoubtRoot { .. } => {
                 checklist::add_tasks(change_set, &Cause::Restore, [Task::ReplaceRoot])
             }
-            LifeCycleCommand::Apply { .. } => {
+            LifeCycleCommand::Apply { access: Some(_), .. } => {
                 checklist::close_tasks(change_set, |open| open.task == Task::Apply)
             }
             LifeCycleCommand::BeginDrill { .. } => checklist::close_tasks(change_set, |_| true),

@@ -1,6 +1,6 @@
 //! `certus admit`: the rules that admit nodes by the tokens of OpenID Connect issuers and of Kubernetes.
 
-mod add;
+pub(super) mod add;
 pub(super) mod block;
 mod list;
 mod scopes;

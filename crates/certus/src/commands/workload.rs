@@ -123,7 +123,11 @@ async fn forbid(context: &Context, args: &ForbidWorkload) -> Result<Exit, Diagno
 }
 
 /// Checks the arguments, and shortens each to its last part, which the protocol takes.
-fn request(cluster: &ClusterName, name: &str, on: &[String]) -> Result<v1::WorkloadRequest, Diagnostic> {
+pub(super) fn request(
+    cluster: &ClusterName,
+    name: &str,
+    on: &[String],
+) -> Result<v1::WorkloadRequest, Diagnostic> {
     let prefix = format!("spiffe://{cluster}/");
     let last_part = |text: &str, role: &str| {
         let path = text.strip_prefix(&prefix).unwrap_or(text);

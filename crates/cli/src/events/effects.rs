@@ -134,7 +134,7 @@ pub(super) fn lines_with(effects: &[EffectReport], label: &'static str) -> Strin
 }
 
 /// Returns the effects as a dry run prints them. Its JSON stays that of the real command, so that scripts can compare them.
-fn hypothetical(effects: &[EffectReport]) -> Vec<EffectReport> {
+pub fn hypothetical(effects: &[EffectReport]) -> Vec<EffectReport> {
     effects.iter().map(|effect| EffectReport { text: would(&effect.text), ..effect.clone() }).collect()
 }
 

@@ -115,6 +115,11 @@ impl Terminal {
         std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
     }
 
+    /// Returns true with `--json`.
+    pub fn is_json(self) -> bool {
+        self.json
+    }
+
     /// Prints a result as text.
     pub fn result(self, text: &str) {
         self.write_result(&(text::lines(text) + "\n"));

@@ -112,6 +112,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/ListAccess", Repeat::Read),
     ("/certus.v1.Cluster/Plan", Repeat::Freely),
     ("/certus.v1.Cluster/Apply", Repeat::Freely),
+    ("/certus.v1.Cluster/ListCalls", Repeat::Read),
     // Managers call each other over their own channels (`manager_channel`).
     ("/certus.v1.Quorum/Replicate", Repeat::Never),
     ("/certus.v1.Quorum/Snapshot", Repeat::Never),
@@ -135,6 +136,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Quorum/DrainHere", Repeat::Never),
     ("/certus.v1.Quorum/ReadSegment", Repeat::Never),
     ("/certus.v1.Quorum/ListenersHere", Repeat::Never),
+    ("/certus.v1.Quorum/CallHours", Repeat::Never),
 ];
 
 /// Returns what to do if `call` gets no answer.

@@ -1,10 +1,14 @@
-//! The calls about access rules.
+//! The calls about access rules, the access log and a cluster's file.
 
-use certus_pki::AccessRules;
+use certus_pki::{Diagnostic, error_code};
 use certus_wire::access::parts;
 use certus_wire::v1;
 
 use super::{CallResult, ManagerClient};
+use crate::view::calls::{Log, Pages};
+
+/// The most rows of the access log in one answer.
+const CALLS_MAX: usize = 500_000;
 
 impl ManagerClient {
     /// Returns the access rules, and what the request asks for besides.
@@ -12,18 +16,35 @@ impl ManagerClient {
         self.explain_result(self.api.cluster(async |mut c| c.list_access(request).await).await)
     }
 
-    /// Compares `rules` with those of the cluster, and with its traffic.
-    pub async fn plan(&self, rules: &AccessRules) -> CallResult<v1::FilePlan> {
-        let parts = parts(rules, None);
-        self.explain_result(self.api.cluster(async |mut c| c.plan(parts).await).await)
+    /// Returns all pages of the access log.
+    pub async fn calls(&self, request: &v1::ListCallsRequest) -> CallResult<Log> {
+        if request.since >= request.until.min(crate::view::format::now().secs() + 1) {
+            let why = Diagnostic::new(error_code::USAGE, "the period begins after its end, or in the future");
+            return Err(why.hint("`since` is the earlier time, and is 7 days ago unless you give it"));
+        }
+        let (mut pages, mut next) = (Pages::default(), Some(request.since));
+        while let Some(since) = next {
+            let page = v1::ListCallsRequest { since, ..request.clone() };
+            let page = self.explain_result(self.api.cluster(async |mut c| c.list_calls(page).await).await)?;
+            next = page.next.filter(|next| *next > since);
+            if pages.add(page) > CALLS_MAX {
+                let why =
+                    Diagnostic::new(error_code::USAGE, format!("the answer has more than {CALLS_MAX} rows"));
+                return Err(why.hint("ask for one service, one caller or a shorter period"));
+            }
+        }
+        Ok(pages.finish(request, self.cluster(), crate::view::format::now()))
     }
 
-    /// Replaces the cluster's rules, unless they have changed since `plan`. Returns the epoch that has them.
-    pub async fn apply(&self, rules: &AccessRules, plan: &v1::FilePlan) -> CallResult<v1::Epoch> {
-        let parts = parts(rules, plan.base);
+    /// Compares a file with the cluster, and with its traffic.
+    pub async fn plan(&self, file: v1::FilePart) -> CallResult<v1::FilePlan> {
+        self.explain_result(self.api.cluster(async |mut c| c.plan(parts(file)).await).await)
+    }
+
+    /// Makes the cluster match a file, unless the cluster has changed since `plan`.
+    pub async fn apply(&self, file: v1::FilePart, plan: &v1::FilePlan) -> CallResult<v1::EventReply> {
+        let parts = parts(v1::FilePart { base: plan.base.clone(), ..file });
         let answer = self.api.cluster(async |mut c| c.apply(parts).await).await;
-        let reply =
-            self.map_change(answer, || "run the command again: it changes only what still differs".into())?;
-        Ok(reply.epoch.unwrap_or_default())
+        self.map_change(answer, || "run the command again: it changes only what still differs".into())
     }
 }

@@ -22,27 +22,27 @@ pub struct Row {
     pub from: Option<String>,
     /// When a rule ends, in RFC 3339.
     pub until: Option<String>,
-    /// Whether it has an effect.
+    /// The effect of the condition.
     pub state: State,
     /// The listener that has this condition; `None` for a rule of the cluster.
     pub listener: Option<String>,
-    /// The connected workers that enforce it.
+    /// The connected workers that enforce the condition.
     pub workers: Vec<String>,
 }
 
-/// Whether a row has an effect.
+/// The effect of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
-    /// A listener enforces it.
+    /// A connected listener enforces the condition.
     Enforced,
-    /// Its time is over.
+    /// The time in `until` has passed.
     Ended,
     /// All replicas have their own `allow`.
     Ignored,
     /// No connected replica reports.
     NoReplica,
-    /// It is from a backup, and workers do not get it.
+    /// The rule is from a backup, and is not sent to workers.
     Withheld,
 }
 

@@ -42,6 +42,11 @@ impl Reader<'_> {
             name: self.name(raw.name.as_ref())?,
             transport,
             follows_rules: service.is_some() && raw.allow.is_none(),
+            access_log: raw
+                .access_log
+                .as_ref()
+                .map(|raw| self.flag("access_log", Some(raw), false))
+                .transpose()?,
             service,
             advertise: self.advertise(raw, &address)?,
             health: self.health(raw)?,
@@ -434,6 +439,7 @@ pub(crate) fn shown_listener(spec: &ListenerSpec, file_has_crl: bool) -> Doc {
         forward_from: spec.forward_from.map(Doc::text),
         alpn: (!spec.alpn.is_empty()).then(|| Doc::List(spec.alpn.iter().map(Doc::text).collect())),
         allow: (!spec.follows_rules).then(|| allow::shown(&spec.allow)),
+        access_log: spec.access_log.map(Doc::Flag),
         bearer: spec.bearer.as_ref().map(bearer::shown),
         plaintext: Some(Doc::Flag(spec.plaintext)),
         tls: (!spec.plaintext).then(|| tls::shown(&spec.tls, true, spec.acme.as_ref(), crl)),

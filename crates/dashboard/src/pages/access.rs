@@ -1,11 +1,12 @@
-//! Who may reach what: the cluster's access rules, and the listeners with their own `allow`.
+//! The access rules with the listeners that have their own `allow`, and the access log.
 
 use certus_client::view::access::{self, Row, State};
-use certus_pki::Diagnostic;
+use certus_client::view::calls;
+use certus_pki::{Diagnostic, Lifetime};
 use certus_wire::v1;
 
-use crate::page::{Block, Cell, Page, Table, Tone};
-use crate::visit::Visit;
+use crate::page::{Block, Cell, Field, Message, Page, Table, Tone};
+use crate::visit::{AFTER, Visit};
 
 const HEADINGS: [&str; 5] = ["To", "From", "State", "Until", "Set in"];
 
@@ -35,4 +36,55 @@ fn row(visit: &Visit, row: &Row) -> Vec<Cell> {
         until.map_or_else(|| Cell::new(""), |until| Cell::time(until.secs(), visit.now)),
         Cell::prose(row.source_text()),
     ]
+}
+
+pub(super) async fn log(visit: &Visit) -> Result<Page, Diagnostic> {
+    let (to, from, age) = (visit.get("to"), visit.get("from"), visit.parsed("last")?);
+    let request = calls::request(to, from, visit.now.minus(age.unwrap_or(Lifetime::from_days(7))), None);
+    let hourly = !visit.choice("sums", &["hourly"])?.is_empty();
+    let log = visit.managers.calls(&v1::ListCallsRequest { hourly, ..request }).await?;
+    let time = |text: &str| Cell::time(text.parse().map_or(0, certus_pki::UnixTime::secs), visit.now);
+    let row = |row: &calls::Row| {
+        vec![
+            Cell::name(row.to_text()),
+            Cell::node(&row.from, visit.cluster()),
+            Cell::prose(row.member_of.join(" ")),
+            Cell::number(row.connections),
+            time(&row.first_seen),
+            time(&row.last_seen),
+        ]
+    };
+    let (first, rows_max) = (visit.parsed::<usize>(AFTER)?.unwrap_or(0), visit.limits().0);
+    let table = Table {
+        rows: log.calls.iter().skip(first).take(rows_max).map(row).collect(),
+        note: log.notes.iter().fold(format!("From {} to {}.", log.since, log.until), |all, note| {
+            format!("{all} Note: {note}.")
+        }),
+        ..Table::new(
+            "",
+            &["To", "From", "Member of", "Connections", "First seen", "Last seen"],
+            "No call matches.",
+        )
+    };
+    let next = Some(first.saturating_add(rows_max))
+        .filter(|next| *next < log.calls.len())
+        .map(|next| next.to_string());
+    let filter = visit.filter(vec![
+        Field::text("to", "To", "service:db"),
+        Field::text("from", "From", "web-1"),
+        Field::text("last", "In the last", "7d"),
+        Field::choice("sums", "Sums", "whole period", &["hourly"]),
+    ]);
+    let mut blocks = vec![Block::Form(filter), Block::Table(visit.paged(table, next.as_deref()))];
+    let gaps = Vec::from_iter(
+        log.incomplete
+            .iter()
+            .rev()
+            .take(rows_max)
+            .map(|gap| Message::new("incomplete", Tone::Warning, &gap.text())),
+    );
+    blocks.extend((!gaps.is_empty()).then_some(Block::Messages("Calls may be missing", gaps)));
+    let words = if hourly { "access log --hourly" } else { "access log" };
+    let command = visit.command(words, &[("--to", to), ("--from", from), ("--since", visit.get("last"))]);
+    Ok(Page { title: "Access log".to_owned(), command, blocks })
 }

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use certus_pki::diagnostic::Diagnostic;
@@ -36,6 +37,8 @@ use crate::stream::link;
 use crate::stream::open_streams::CountedStream;
 use crate::stream::transport_stream::TransportStream;
 use crate::tokens::Tokens;
+use crate::traffic::calls::{OpenCall, Pair};
+use crate::traffic::lines::Ended;
 
 /// The protocols of a `tcp` listener without `alpn`. A client that offers both gets what it would use without ALPN. A
 /// gRPC client offers only `h2`, and refuses a server that does not select it.
@@ -202,8 +205,25 @@ impl Inbound {
         self.context.report_failure(ConnectionDetails { peer, ..self.details(&from.to_string()) }, why);
     }
 
-    fn count_accepted(&self, peer: &str) {
-        self.context.links.accepted(Side::Server, &self.spec.name, peer, self.server.now());
+    /// Returns this listener, without a caller.
+    pub(crate) fn pair(&self) -> Pair {
+        let service = self.spec.service.as_ref().map(ToString::to_string).unwrap_or_default();
+        Pair { service, listener: self.spec.name.clone(), ..Pair::default() }
+    }
+
+    fn count_accepted(&self, peer: &str, admission: &Admission, now: UnixTime) -> OpenCall {
+        if self.context.links.is_off.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.context.links.accepted(Side::Server, &self.spec.name, peer, now);
+        let pair = || {
+            // With its own roots, a listener accepts names that the cluster has not vouched for.
+            let member = admission.peer().filter(|_| self.spec.tls.material.ca.is_none());
+            let services = member.into_iter().flat_map(|member| ServiceName::all_in(&member.peer.sans));
+            let member_of = Vec::from_iter(services.map(|service| service.to_string())).join(" ");
+            Pair { caller: peer.to_owned(), member_of, ..self.pair() }
+        };
+        self.context.calls.accepted(pair, now)
     }
 
     /// Returns the admission of a stream whose request showed `token`. Refuses one that needs a token and has
@@ -420,7 +440,8 @@ impl Inbound {
     ) {
         let name = self.spec.name.as_str();
         let peer = admission.peer_name();
-        self.count_accepted(&peer);
+        let (began_at, began) = (self.server.now(), Instant::now());
+        let _open = self.count_accepted(&peer, admission, began_at);
         let backend = match self.spec.transport {
             Transport::Postgres => self.note_cancel_key(backend, admission),
             _ => backend,
@@ -432,6 +453,10 @@ impl Inbound {
         let to_service = bytes.to_service;
         let to_client = bytes.to_client;
         self.context.metrics.proxied(Side::Server, ended.is_ok(), to_service, to_client);
+        if let Some(lines) = &self.context.lines {
+            let (millis, error) = (began.elapsed().as_millis(), ended.as_ref().err());
+            lines.write(&self.spec, admission, &Ended { began_at, millis, from, bytes, error });
+        }
         self.context.report_cut(self.details(&from.to_string()), admission);
         match ended {
             // At debug level: a busy service has thousands of connections a minute.
@@ -493,7 +518,7 @@ impl Inbound {
         shutdown: &ShutdownSignal,
     ) {
         tracing::info!(name = self.spec.name, peer, "a peer is linked");
-        self.count_accepted(peer);
+        let _open = self.count_accepted(peer, admission, self.server.now());
         let got_data = || {
             let why = Diagnostic::new(
                 error_code::NO_SERVICE,

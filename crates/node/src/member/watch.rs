@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use certus_client::api::{Api, ApiError, WatchStream};
 use certus_client::skew::ClockCheck;
+use certus_node_proxy::traffic::calls::Calls;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::renewal::backoff_secs;
 use certus_pki::{Bundle, KeptTrust, Revocation};
-use certus_pki::{Epoch, Features, UnixTime, defaults, error_code};
+use certus_pki::{Epoch, Feature, Features, UnixTime, defaults, error_code};
 use certus_runtime::clock::{duration, jitter, wait};
 use certus_tls::Credentials;
 use certus_wire::{HOLDERS_AT_ONCE, KEPT_AT_ONCE, cert_id_to_wire, epoch_to_wire, kept_to_wire, v1};
@@ -44,6 +45,9 @@ const STAY_SPREAD: Duration = Duration::from_secs(15 * 60);
 /// this at most.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long a node that stops waits until the manager has its last calls.
+const LAST_REPORT_WITHIN: Duration = Duration::from_millis(300);
+
 /// The first report and one more. A newer report replaces one that was not sent.
 const REPORTS_QUEUED_MAX: usize = 2;
 
@@ -55,6 +59,7 @@ pub(crate) struct Reported {
     pub(crate) dependents: Dependents,
     /// The newest report of the node's connections.
     pub(crate) traffic: watch::Receiver<Option<v1::Traffic>>,
+    pub(crate) calls: Calls,
     pub(crate) state: watch::Receiver<State>,
     /// The files of the journal and of the receipts.
     pub(crate) kept: [KeptFile; 2],
@@ -81,9 +86,9 @@ pub(crate) async fn run(
         }
         let identity = enforced.borrow().identity;
         let ended = tokio::select! {
-            () = stop.cancelled() => break,
+            () = async { stop.cancelled().await; tokio::time::sleep(LAST_REPORT_WITHIN).await } => break,
             ended = watch_once(
-                &api, &credentials, &events, &mut enforced, (&mut clocks, &mut journal, &mut services), &own, &mut attempts,
+                (&api, &stop), &credentials, &events, &mut enforced, (&mut clocks, &mut journal, &mut services), &own, &mut attempts,
             ) => ended,
         };
         journal.save().await;
@@ -178,12 +183,12 @@ enum StreamEnd {
 }
 
 async fn watch_once(
-    api: &Api,
+    (api, stop): (&Api, &CancellationToken),
     credentials: &Credentials,
     events: &mpsc::Sender<CredentialEvent>,
     enforced: &mut watch::Receiver<Enforced>,
     (clocks, journal, services): (&mut ClockCheck, &mut Journal, &mut Services),
-    Reported { installation, metrics_port, dependents, traffic, state, .. }: &Reported,
+    Reported { installation, metrics_port, dependents, traffic, calls, state, .. }: &Reported,
     attempts: &mut Attempts,
 ) -> StreamEnd {
     let (reports, outgoing) = mpsc::channel(REPORTS_QUEUED_MAX);
@@ -235,9 +240,10 @@ async fn watch_once(
         }
     }
     let outgoing = ReceiverStream::new(outgoing);
-    let mut stream = match api.watch(outgoing).await {
-        Ok(stream) => stream,
-        Err(error) => return StreamEnd::Failed(error),
+    let mut stream = match stop.run_until_cancelled(api.watch(outgoing)).await {
+        Some(Ok(stream)) => stream,
+        Some(Err(error)) => return StreamEnd::Failed(error),
+        None => return StreamEnd::TaskEnded,
     };
     let issuer = stream.issuer();
     let is_recognised = issuer
@@ -271,15 +277,23 @@ async fn watch_once(
     }
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
+    // A manager of 0.1.0 would drop the sums.
+    let mut takes_calls = false;
+    calls.repeat();
+    let end = loop {
         tokio::select! {
+            () = stop.cancelled() => break StreamEnd::TaskEnded,
             () = tokio::time::sleep_until(reselect_at), if api.addresses().len() > 1 => {
-                return StreamEnd::ReselectManager;
+                break StreamEnd::ReselectManager;
             }
             _ = checks.tick() => {
                 journal.save().await;
                 services.save().await;
                 let expiring = credentials.expiring_peers(HOLDERS_AT_ONCE);
+                let calls = if takes_calls { calls.take_reports() } else { Vec::new() };
+                if !calls.is_empty() {
+                    send(v1::WatchReport { calls, ..report(reported.epoch, 0) }).await;
+                }
                 let gaps = changed(&mut reported_gaps, gaps::report(credentials, state));
                 if expiring.is_empty() && gaps.is_none() {
                     continue;
@@ -311,6 +325,7 @@ async fn watch_once(
                 let event = match update {
                     Some(Ok(Some(update))) => {
                         clocks.record(UnixTime::from_secs(update.now), &stream.address());
+                        takes_calls |= Features::of_names(&update.understands).contains(Feature::SafeDefaults);
                         if update.report {
                             // If the queue is full, the queued report serves as the sign of life.
                             let _ = reports.try_send(report(reported.epoch, 0));
@@ -352,21 +367,21 @@ async fn watch_once(
                     Ok(event) => {
                         attempts.received = true;
                         if events.send(CredentialEvent::Watch(event)).await.is_err() {
-                            return StreamEnd::TaskEnded;
+                            break StreamEnd::TaskEnded;
                         }
                     }
                     Err(error) => {
                         // A worker that is refused after a restore gets the bundle first, and still has to return its journal.
                         let refusals = [error_code::UNKNOWN_NODE, error_code::ISSUER_NOT_ACTIVE];
                         attempts.received &= !refusals.contains(&error.explain().code);
-                        return StreamEnd::Failed(error);
+                        break StreamEnd::Failed(error);
                     }
                 }
             }
             outcome = enforced.changed() => {
                 let now = *enforced.borrow_and_update();
                 if outcome.is_err() {
-                    return StreamEnd::TaskEnded;
+                    break StreamEnd::TaskEnded;
                 }
                 if now.epoch > reported.epoch || now.cut > reported.cut {
                     journal.save().await;
@@ -379,15 +394,27 @@ async fn watch_once(
                     // Back off: the next attempt may get the same roots.
                     attempts.received = false;
                     let why = "the manager sent roots that do not follow from the trusted ones";
-                    return StreamEnd::Failed(manager_failed(&stream, why));
+                    break StreamEnd::Failed(manager_failed(&stream, why));
                 }
                 if now.identity != reported.identity || now.is_paused {
-                    return StreamEnd::IdentityChanged;
+                    break StreamEnd::IdentityChanged;
                 }
                 reported = now;
             }
         }
+    };
+    if stop.is_cancelled() && takes_calls {
+        calls.finish();
+        while let calls = calls.take_reports()
+            && !calls.is_empty()
+        {
+            send(v1::WatchReport { calls, ..report(reported.epoch, 0) }).await;
+        }
+        // The manager ends the stream once it has read all reports.
+        drop(reports);
+        while let Some(Ok(Some(_))) = stream.next_within(LAST_REPORT_WITHIN).await {}
     }
+    if stop.is_cancelled() { StreamEnd::TaskEnded } else { end }
 }
 
 /// Returns `current` if it differs from `reported`, which it replaces.

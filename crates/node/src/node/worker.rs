@@ -172,6 +172,7 @@ impl NodeBuilder<ForWorker> {
         let offering = traffic::offers::publish(Arc::downgrade(&node.proxy), offering);
         tasks.spawn(watch_stop.clone().run_until_cancelled_owned(offering));
         let directory = node.proxy.read().await.directory();
+        let calls = node.proxy.read().await.calls();
         let services = Services::load(offers, directory, replicas, Arc::downgrade(&node.proxy)).await;
         let trusted = credentials.clone();
         tasks.spawn(watch_managers(
@@ -186,6 +187,7 @@ impl NodeBuilder<ForWorker> {
                     metrics_port,
                     dependents,
                     traffic,
+                    calls,
                     state: reported_state,
                     kept: [journal, receipts],
                 },

@@ -19,10 +19,12 @@ pub const WORKLOADS: &str = "workloads";
 
 /// The files and directories in a data directory that only Certus writes. The admin socket is created anew at
 /// each start. `manager` and `audit.sent` belong to managers.
-pub(crate) const DATA_DIR_ENTRIES: [&str; 14] = [
+pub(crate) const DATA_DIR_ENTRIES: [&str; 16] = [
     LOCK,
     MANAGERS,
     AGENT_KEY,
+    "access.jsonl",
+    "access.1.jsonl",
     "audit.jsonl",
     "audit.1.jsonl",
     "audit.sent",

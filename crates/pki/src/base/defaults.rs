@@ -73,6 +73,14 @@ pub const SILENCE_MAX: Lifetime = Lifetime::from_secs(30);
 pub const REPORT_INTERVAL: Lifetime = Lifetime::from_secs(10);
 /// The most rows in such a report.
 pub const REPORT_ROWS_MAX: usize = 200;
+/// How long managers keep the access log.
+pub const ACCESS_LOG_KEPT: Lifetime = Lifetime::from_days(90);
+/// The largest file of one hour of the access log.
+pub const ACCESS_LOG_HOUR_BYTES_MAX: usize = 512 << 10;
+/// How long a worker keeps the sums that no manager has taken.
+pub const UNSENT_CALLS_KEPT: Lifetime = Lifetime::from_days(2);
+/// The most such sums.
+pub const UNSENT_CALLS_MAX: usize = 10_000;
 /// The most listeners of one node that check their service.
 pub const OFFERED_MAX: usize = 50;
 /// The most services that one worker calls.
@@ -303,6 +311,9 @@ table! {
     "heartbeat of the watch stream", HEARTBEAT, "fixed", "three heartbeats fit into the stream's idle timeout";
     "time between reports of connections", REPORT_INTERVAL, "fixed; `report_connections: false` turns them off", "10,000 busy nodes send 1,000 reports a second at most";
     "rows in a report of connections", REPORT_ROWS_MAX, "fixed", "the report fits into one request; the rest is one row of sums";
+    "access log: time kept", ACCESS_LOG_KEPT, "fixed", "a quarterly access review finds all its days";
+    "access log: largest hour", format!("{} KiB", ACCESS_LOG_HOUR_BYTES_MAX >> 10), "fixed", "the whole log takes at most 1.1 GiB on each manager";
+    "access log: unsent sums of a worker", format!("{UNSENT_CALLS_MAX}, for {UNSENT_CALLS_KEPT}"), "fixed", "they outlast an outage of the managers, in a few megabytes";
     "repetition of a critical alarm", ALARM_REPEAT, "fixed", "one message in a chat is easily missed";
     "port of the dashboard", DASHBOARD_PORT, "`dashboard --port`", "another one is used if it is taken";
     "lifetime of the dashboard", DASHBOARD_LIFETIME, "fixed", "a dashboard that is left running still acts with its operator's identity";

@@ -105,6 +105,7 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/ListAccess", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/Plan", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/Apply", Requirement::Grant(Grant::Admin)),
+    ("/certus.v1.Cluster/ListCalls", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Quorum/Replicate", Requirement::Manager),
     ("/certus.v1.Quorum/Snapshot", Requirement::Manager),
     ("/certus.v1.Quorum/Propose", Requirement::Manager),
@@ -127,6 +128,7 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Quorum/DrainHere", Requirement::Manager),
     ("/certus.v1.Quorum/ReadSegment", Requirement::Manager),
     ("/certus.v1.Quorum/ListenersHere", Requirement::Manager),
+    ("/certus.v1.Quorum/CallHours", Requirement::Manager),
 ];
 
 /// The calls that a node with an expired certificate may make: its renewal, the return of its journal, and for a manager Raft messages.

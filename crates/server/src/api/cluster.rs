@@ -65,12 +65,17 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn plan(&self, request: Request<Incoming<v1::FilePart>>) -> Answer<v1::FilePlan> {
-        self.plan_file(request.into_inner()).await.map(Response::new)
+        let by = caller_of(&request)?;
+        self.plan_file(request.into_inner(), &by).await.map(Response::new)
     }
 
-    async fn apply(&self, request: Request<Incoming<v1::FilePart>>) -> Answer<v1::ApplyReply> {
+    async fn apply(&self, request: Request<Incoming<v1::FilePart>>) -> Answer<v1::EventReply> {
         let by = caller_of(&request)?;
         self.apply_file(request.into_inner(), by).await.map(Response::new)
+    }
+
+    async fn list_calls(&self, request: Request<v1::ListCallsRequest>) -> Answer<v1::CallList> {
+        self.calls(request.get_ref()).await.map(Response::new)
     }
 
     async fn list_flows(&self, request: Request<v1::ListFlowsRequest>) -> Answer<v1::FlowList> {

@@ -190,6 +190,7 @@ impl v1::node_server::Node for Node {
                 report_request,
                 journal: Mutex::new(journal),
                 access: (services, Mutex::new(None)),
+                counts_calls: gets_rules,
                 reporter: Reporter {
                     node: &node,
                     peer,

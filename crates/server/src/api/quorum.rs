@@ -222,6 +222,10 @@ impl v1::quorum_server::Quorum for Quorum {
         })))
     }
 
+    async fn call_hours(&self, request: Request<v1::CallHoursRequest>) -> Answer<v1::CallHourList> {
+        Ok(Response::new(certus_runtime::blocking(|| self.context.access_log.differing(request.get_ref()))))
+    }
+
     async fn report_here(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeReport> {
         let node = certus_wire::parsed("name", &request.get_ref().name)?;
         Ok(Response::new(self.context.reports.of(&node)))

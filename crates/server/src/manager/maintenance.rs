@@ -59,6 +59,7 @@ const TASKS: &[Task] = &[
     |context| Box::pin(MembershipSync::new(context.managers.clone(), context.removal.clone()).run()),
     |context| Box::pin(async move { watch_deadlines(&context.view, &context.metrics).await }),
     |context| Box::pin(async move { sweep_reports(&context).await }),
+    |context| Box::pin(async move { context.access_log.keep(&context.managers).await }),
     |context| {
         Box::pin(async move {
             context.own_certificate.usable().await;

@@ -186,7 +186,7 @@ pub enum Refusal {
     /// A refusal that concerns a join rule.
     #[error(transparent)]
     Rule(RuleRefusal) = 81,
-    #[error("the access rules have changed since the plan was made")]
+    #[error("the rules have changed since the plan was made")]
     PlanOutdated = 120,
 }
 

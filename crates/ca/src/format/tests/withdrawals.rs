@@ -14,6 +14,7 @@ use certus_subjects::suspensions::{Incident, Suspendable, Suspension};
 use super::examples::cert_record;
 use super::rotation::{self, checked};
 use crate::command::Command;
+use crate::command::file_step::FileStep;
 use crate::command::life_cycle::LifeCycleCommand;
 use crate::tests::{START, operator, worker};
 
@@ -171,7 +172,23 @@ fn the_encodings_have_not_changed() {
         ),
         command(
             "apply",
-            LifeCycleCommand::Apply { base: epoch, access: vec![access.clone()], by: operator() },
+            LifeCycleCommand::Apply {
+                base: certus_pki::Sha256::of(b"base"),
+                access: Some(vec![access.clone()]),
+                steps: vec![
+                    FileStep::RemoveRule("deploy".parse().unwrap()),
+                    FileStep::AllowWorkload {
+                        workload: "db".parse().unwrap(),
+                        nodes: vec!["db-*".to_owned()],
+                    },
+                    FileStep::ForbidWorkload {
+                        workload: "db".parse().unwrap(),
+                        nodes: vec!["web-1".to_owned()],
+                    },
+                    FileStep::Settings(vec![crate::Setting::RoleInSubject(true)]),
+                ],
+                by: operator(),
+            },
         ),
         event("access-changed", LifeCycleEvent::AccessChanged(access.clone())),
         event("file-applied", LifeCycleEvent::FileApplied { services: 1 }),

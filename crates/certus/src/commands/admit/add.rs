@@ -1,13 +1,13 @@
 //! `certus admit add`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use certus_cli::args::{AddRule, RuleRole};
 use certus_cli::context::{Context, login_url};
 use certus_cli::files::read_text_file;
 use certus_cli::output::terminal::Exit;
 use certus_client::operator::ManagerClient;
-use certus_client::view::format;
+use certus_client::view::join_rule::{KUBERNETES, whom};
 use certus_pki::jwt::ServiceAccount;
 use certus_pki::{Diagnostic, Grant, Lifetime, ServiceName, error_code};
 use certus_server::api::reach_of;
@@ -16,14 +16,11 @@ use certus_wire::{REVIEW_CLAIM, v1};
 
 use super::list::{RuleData, describe, is_shared};
 
-/// The issuer of rules for pods, in the protocol.
-pub(super) const KUBERNETES: &str = "kubernetes";
-
 /// How often a replacement is derived from a rule that others change at the same time.
 const ATTEMPTS_MAX: usize = 8;
 
 pub(super) async fn run(context: &Context, args: AddRule) -> Result<Exit, Diagnostic> {
-    let rule = rule_of(args.clone())?;
+    let rule = rule_of(args.clone(), |file| Ok(read_text_file(file)?.to_string()))?;
     let managers = context.managers().await?;
     for _ in 1..ATTEMPTS_MAX {
         match set(context, &managers, &args, rule.clone()).await {
@@ -150,16 +147,6 @@ fn note_surprises(context: &Context, rule: &v1::AdmissionRule) {
     }
 }
 
-/// Says whom a rule admits.
-fn whom(rule: &v1::AdmissionRule) -> String {
-    let claims = Vec::from_iter(rule.claims.iter().map(format::claim)).join(", and ");
-    let with = if claims.is_empty() { "" } else { " with " };
-    format!(
-        "this rule accepts everybody who gets a JWT from {}{with}{claims}. If other organizations use that provider too, add a claim that names yours",
-        rule.issuer
-    )
-}
-
 fn confirm(grant: &str) -> Result<(), Diagnostic> {
     match inquire::Confirm::new(&format!("Give all of them the permission level {grant}?"))
         .with_default(false)
@@ -190,12 +177,12 @@ fn claims_with_alternatives(options: &[(String, String)]) -> Vec<v1::Claim> {
     claims
 }
 
-fn rule_of(args: AddRule) -> Result<v1::AdmissionRule, Diagnostic> {
-    let read = |file: Option<PathBuf>| {
-        file.map(|file| read_text_file(&file).map(|text| text.to_string()))
-            .transpose()
-            .map(Option::unwrap_or_default)
-    };
+/// Returns the rule that the options describe. `read` returns the text of a file.
+pub(in crate::commands) fn rule_of(
+    args: AddRule,
+    read: impl Fn(&Path) -> Result<String, Diagnostic>,
+) -> Result<v1::AdmissionRule, Diagnostic> {
+    let read = |file: Option<PathBuf>| file.map_or(Ok(String::new()), |file| read(&file));
     let for_people = args.client_id.is_some();
     let is_client = args.role.map_or(for_people || args.grant.is_some(), |role| role == RuleRole::Client);
     let grant = args.grant.map_or(if is_client { Grant::Read } else { Grant::None }, |grant| grant.grant());
@@ -359,7 +346,7 @@ mod tests {
     fn parsed(options: &str) -> (v1::AdmissionRule, AddRule) {
         let line = format!("add rule {options}").replace("ISSUER", "--issuer https://login.example.org");
         let Line { args } = Line::parse_from(line.split_whitespace());
-        (rule_of(args.clone()).unwrap(), args)
+        (rule_of(args.clone(), |_| unreachable!()).unwrap(), args)
     }
 
     #[test]

@@ -10,7 +10,7 @@ use certus_server::AdmissionRule;
 use certus_wire::{REVIEW_CLAIM, v1};
 use serde::Serialize;
 
-use super::add::KUBERNETES;
+use certus_client::view::join_rule::KUBERNETES;
 
 #[derive(Serialize)]
 struct Rules {

@@ -1,12 +1,14 @@
-//! `certus access`: who may call which service, and the rules that today's traffic needs.
+//! `certus access`: who may call which service, who did, and the rules that today's traffic needs.
 
-use certus_cli::args::AccessCommand;
+use certus_cli::args::{AccessCommand, AccessLog};
 use certus_cli::context::Context;
 use certus_cli::output::format;
 use certus_cli::output::terminal::{Exit, count, table};
+use certus_client::operator::ManagerClient;
 use certus_client::view::access::{self, Row, State};
-use certus_config::cluster_file;
-use certus_pki::{Diagnostic, ServiceName};
+use certus_client::view::{calls, csv};
+use certus_config::{Doc, cluster_file};
+use certus_pki::{Diagnostic, ServiceName, error_code};
 use certus_wire::access::rules_from_wire;
 use certus_wire::v1;
 use serde::Serialize;
@@ -20,8 +22,10 @@ struct List {
 pub(crate) async fn run(context: &Context, command: AccessCommand) -> Result<Exit, Diagnostic> {
     match command {
         AccessCommand::List { to } => list(context, to).await,
+        AccessCommand::Log(args) => log(context, *args).await,
         AccessCommand::Suggest => {
-            print_file(context, v1::ListAccessRequest { suggest: true, ..Default::default() }).await
+            let request = v1::ListAccessRequest { suggest: true, ..Default::default() };
+            print_file(context, &context.managers().await?, request, Vec::new()).await
         }
     }
 }
@@ -63,15 +67,78 @@ async fn list(context: &Context, to: Option<ServiceName>) -> Result<Exit, Diagno
     Ok(Exit::Done)
 }
 
-/// Prints the cluster's rules as a file, with the suggested ones if `request` asks for them.
+async fn log(context: &Context, args: AccessLog) -> Result<Exit, Diagnostic> {
+    let terminal = context.terminal;
+    if args.csv && terminal.is_json() {
+        return Err(Diagnostic::new(error_code::USAGE, "--csv and --json exclude each other"));
+    }
+    let [to, from] = [&args.to, &args.from].map(|text| text.as_deref().unwrap_or_default());
+    let request =
+        v1::ListCallsRequest { hourly: args.hourly, ..calls::request(to, from, args.since, args.until) };
+    let log = context.managers().await?.calls(&request).await?;
+    let gaps = log.incomplete.iter().map(|gap| format!("incomplete {}", gap.text()));
+    if args.csv {
+        let headings =
+            ["hour", "to", "listener", "from", "member_of", "connections", "first_seen", "last_seen"];
+        let row = |row: &calls::Row| {
+            let (hour, member_of, connections) =
+                (row.hour.clone().unwrap_or_default(), row.member_of.join(" "), row.connections.to_string());
+            csv::line([
+                &hour,
+                &row.to,
+                &row.listener,
+                &row.from,
+                &member_of,
+                &connections,
+                &row.first_seen,
+                &row.last_seen,
+            ])
+        };
+        terminal.bytes(
+            String::from_iter([csv::line(headings)].into_iter().chain(log.calls.iter().map(row))).as_bytes(),
+        )?;
+        gaps.chain(log.notes.iter().cloned()).for_each(|note| terminal.note(&note));
+        return Ok(Exit::Done);
+    }
+    terminal.report(&log, || {
+        let row = |row: &calls::Row| {
+            let member_of = if row.member_of.is_empty() { "-".to_owned() } else { row.member_of.join(" ") };
+            let [first, last] = [&row.first_seen, &row.last_seen].map(String::clone);
+            vec![
+                row.to_text(),
+                format::short_node(&row.from),
+                member_of,
+                format::thousands(row.connections),
+                first,
+                last,
+            ]
+        };
+        let headings = ["TO", "FROM", "MEMBER OF", "CONNECTIONS", "FIRST SEEN", "LAST SEEN"];
+        let mut lines =
+            Vec::from_iter((!log.calls.is_empty()).then(|| table(&headings, log.calls.iter().map(row))));
+        lines.push(format!(
+            "{} from {} to {}",
+            count(log.calls.iter().map(|row| row.connections).fold(0, u64::saturating_add), "connection"),
+            log.since,
+            log.until
+        ));
+        lines.extend(gaps.chain(log.notes.iter().map(|note| format!("note: {note}"))));
+        lines.join("\n")
+    });
+    Ok(Exit::Done)
+}
+
+/// Prints the cluster's rules as a file, with the suggested ones if `request` asks for them, and then `sections`.
 pub(super) async fn print_file(
     context: &Context,
+    managers: &ManagerClient,
     request: v1::ListAccessRequest,
+    sections: Vec<(&'static str, Doc)>,
 ) -> Result<Exit, Diagnostic> {
-    let list = context.managers().await?.access(request.clone()).await?;
+    let list = managers.access(request.clone()).await?;
     let rules =
         rules_from_wire(&[&list.rules[..], &list.suggested].concat()).map_err(super::apply::bad_answer)?;
-    let document = cluster_file::document(&rules);
+    let document = cluster_file::document(&rules, sections);
     context.terminal.report_document(&document, || document.to_yaml().trim_end().to_owned());
     if request.suggest {
         let (new, known) =

@@ -1,10 +1,13 @@
 //! `certus apply`: makes the cluster match a file, and waits until the workers enforce it.
 
+mod sections;
+
 use std::path::Path;
 use std::time::Duration;
 
 use certus_cli::args::Apply;
 use certus_cli::context::{Context, with_yes};
+use certus_cli::events::effects;
 use certus_cli::events::enforcement::{self, EnforcementData};
 use certus_cli::output::format;
 use certus_cli::output::terminal::{Exit, Terminal, count};
@@ -12,6 +15,7 @@ use certus_client::api::ApiError;
 use certus_client::view::format::named;
 use certus_config::cluster_file;
 use certus_pki::{Diagnostic, Explain, ServiceName, error_code};
+use certus_server::EffectReport;
 use certus_wire::access::rule_from_wire;
 use certus_wire::{Malformed, v1};
 use inquire::Confirm;
@@ -26,8 +30,21 @@ struct Report {
     /// True if the cluster has differed from the file, or has waited for it.
     differs: bool,
     changes: Vec<Change>,
+    /// The changes of join rules, workloads and settings, and their effects on certificates.
+    other_changes: Vec<Step>,
+    effects: Vec<EffectReport>,
+    /// The rules of the file that are not put into force, each with the reason.
+    skipped: Vec<String>,
     notes: Vec<String>,
     enforcement: Option<EnforcementData>,
+}
+
+#[derive(Serialize)]
+struct Step {
+    section: String,
+    name: String,
+    before: Option<String>,
+    after: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -41,6 +58,8 @@ struct Change {
     /// Their open connections, and the time of their last call.
     connections: u64,
     last_call: Option<String>,
+    /// Their connections in the last day.
+    recent_connections: u64,
     /// The recent callers that may lose access too.
     unknown_callers: Vec<String>,
 }
@@ -49,47 +68,60 @@ pub(crate) async fn run(context: &Context, apply: &Apply) -> Result<Exit, Diagno
     match &apply.file {
         Some(file) => apply_file(context, apply, file).await,
         None if apply.export => {
-            super::access::print_file(
-                context,
-                v1::ListAccessRequest { rules_only: true, ..Default::default() },
-            )
-            .await
+            let managers = context.managers().await?;
+            let sections = sections::export(&managers, context.terminal).await?;
+            let request = v1::ListAccessRequest { rules_only: true, ..Default::default() };
+            super::access::print_file(context, &managers, request, sections).await
         }
         None => {
-            context.terminal.data(&cluster_file::schema());
+            context.terminal.data(&sections::schema());
             Ok(Exit::Done)
         }
     }
 }
 
-async fn apply_file(context: &Context, apply: &Apply, file: &Path) -> Result<Exit, Diagnostic> {
-    let rules =
-        cluster_file::parse(&certus_config::read_text(file)?, file, &|name| std::env::var(name).ok())?;
+async fn apply_file(context: &Context, apply: &Apply, path: &Path) -> Result<Exit, Diagnostic> {
+    let file = cluster_file::parse(&certus_config::read_text(path)?, path, &|name| std::env::var(name).ok())?;
     let managers = context.managers().await?;
-    let plan = managers.plan(&rules).await?;
+    let file = sections::to_wire(&file, path, managers.cluster())?;
+    let plan = managers.plan(file.clone()).await?;
     let changes = plan.changes.iter().map(Change::of).collect::<Result<Vec<_>, _>>().map_err(bad_answer)?;
-    let differs = plan.is_due || !changes.is_empty();
-    let mut report =
-        Report { dry_run: apply.dry_run, differs, changes, notes: plan.notes.clone(), enforcement: None };
-    let (before, after) = (plan.rules_before, rules.count() as u64);
-    let shrinks = (2 * after < before)
-        .then(|| format!("the file has {}, and the cluster has {before}", count(after, "rule")));
+    let has_effect = plan.is_due || !changes.is_empty() || !plan.steps.is_empty();
+    let step = |v1::PlannedStep { section, name, before, after }| Step { section, name, before, after };
+    let mut report = Report {
+        dry_run: apply.dry_run,
+        differs: has_effect || !plan.skipped.is_empty(),
+        changes,
+        other_changes: plan.steps.iter().cloned().map(step).collect(),
+        effects: effects::of(&plan.effects),
+        skipped: plan.skipped.clone(),
+        notes: plan.notes.clone(),
+        enforcement: None,
+    };
     if apply.dry_run {
-        report.notes.extend(shrinks.map(|shrinks| format!("{shrinks}, so `apply` asks first")));
-        context.terminal.report(&report, || report.text(None));
-        return Ok(if differs { Exit::Problems } else { Exit::Done });
+        report.notes.extend(plan.shrinks.iter().map(|shrinks| format!("{shrinks}, so `apply` asks first")));
+        context.terminal.report(&report, || report.text(plan.is_due, None));
+        return Ok(if report.differs { Exit::Problems } else { Exit::Done });
     }
-    shrinks.filter(|_| !apply.yes).map_or(Ok(()), |shrinks| confirm(context.terminal, &shrinks))?;
-    let epoch = managers.apply(&rules, &plan).await?;
+    if !apply.yes && !plan.shrinks.is_empty() {
+        confirm(context.terminal, &plan.shrinks.join("; "))?;
+    }
+    let applied = managers.apply(file, &plan).await?;
+    let epoch = applied.epoch.unwrap_or_default();
+    report.effects = effects::of(&applied.effects);
     let mut reply =
         enforcement::wait(&managers, epoch, Duration::from_secs(apply.timeout.secs().into())).await?;
-    if !differs {
+    if !has_effect {
         // The epoch, its time and its cuts are those of an earlier command.
         reply = v1::EnforcementReply { cut: 0, cut_after_us: None, took_us: None, ..reply };
     }
     report.enforcement = Some(EnforcementData::of(&reply));
-    context.terminal.report(&report, || report.text(Some(&reply)));
-    Ok(enforcement::exit_of(Some(&reply), &[]))
+    context.terminal.report(&report, || report.text(plan.is_due, Some(&reply)));
+    Ok(if report.skipped.is_empty() {
+        enforcement::exit_of(Some(&reply), &report.effects)
+    } else {
+        Exit::Problems
+    })
 }
 
 pub(super) fn bad_answer(malformed: Malformed) -> Diagnostic {
@@ -107,28 +139,51 @@ fn confirm(terminal: Terminal, shrinks: &str) -> Result<(), Diagnostic> {
 }
 
 impl Report {
-    fn text(&self, enforced: Option<&v1::EnforcementReply>) -> String {
+    fn text(&self, is_due: bool, enforced: Option<&v1::EnforcementReply>) -> String {
         let rules = Vec::from_iter(self.changes.iter().map(Change::rule));
         let width = rules.iter().map(String::len).filter(|width| *width <= COLUMN_MAX).max().unwrap_or(0);
         let line = |(rule, change): (&String, &Change)| {
             format!("{rule:width$}  {}", change.effect(self.dry_run)).trim_end().to_owned()
         };
         let mut lines = Vec::from_iter(rules.iter().zip(&self.changes).map(line));
+        lines.extend(self.other_changes.iter().map(Step::text));
+        let signs = |sign: char| lines.iter().filter(|line| line.starts_with(sign)).count() as u64;
+        let (added, removed, changed, is_same) =
+            (count(signs('+'), "rule"), signs('-'), signs('~'), lines.is_empty());
+        let effects = if self.dry_run { effects::hypothetical(&self.effects) } else { self.effects.clone() };
+        lines.extend(effects::lines(&effects).lines().skip(1).map(str::to_owned));
+        lines.extend(self.skipped.iter().map(|skipped| format!("skipped: {skipped}")));
         lines.extend(self.notes.iter().map(|note| format!("note: {note}")));
-        let added = self.changes.iter().filter(|change| change.added).count();
-        let (added, removed) = (count(added as u64, "rule"), self.changes.len() - added);
-        lines.push(match (self.dry_run, self.changes.is_empty()) {
-            (_, true) if !self.differs => "the cluster matches the file".to_owned(),
-            (true, true) => {
+        lines.push(match (self.dry_run, is_same) {
+            (true, true) if is_due => {
                 "the managers' rules match the file, but wait for `apply` since a restore or a compromise"
                     .to_owned()
             }
-            (false, true) => "confirmed the managers' rules".to_owned(),
+            (false, true) if is_due => "confirmed the managers' rules".to_owned(),
+            (_, true) if self.differs => "the cluster matches the rest of the file".to_owned(),
+            (_, true) => "the cluster matches the file".to_owned(),
+            (true, false) if changed > 0 => {
+                format!("would add {added}, change {changed} and remove {removed}; nothing was changed")
+            }
             (true, false) => format!("would add {added} and remove {removed}; nothing was changed"),
+            (false, false) if changed > 0 => {
+                format!("added {added}, changed {changed} and removed {removed}")
+            }
             (false, false) => format!("added {added} and removed {removed}"),
         });
         lines.extend(enforced.map(|reply| enforcement::enforced(reply, format::now())));
         lines.join("\n")
+    }
+}
+
+impl Step {
+    fn text(&self) -> String {
+        let Step { section, name, before, after } = self;
+        match (before, after) {
+            (Some(before), Some(after)) => format!("~ {section} {name}: {before} -> {after}"),
+            (Some(before), None) => format!("- {section} {name}: {before}"),
+            (None, after) => format!("+ {section} {name}: {}", after.as_deref().unwrap_or_default()),
+        }
     }
 }
 
@@ -145,6 +200,13 @@ impl Change {
             callers: planned.callers.iter().map(|caller| caller.name.clone()).collect(),
             connections: planned.callers.iter().map(|caller| caller.live).fold(0, u64::saturating_add),
             last_call: last_call.map(format::rfc3339),
+            // The access log may lack the last second's call, by which a caller is listed.
+            recent_connections: planned
+                .callers
+                .iter()
+                .filter(|_| !planned.added)
+                .map(|caller| caller.recent.max(1))
+                .fold(0, u64::saturating_add),
             unknown_callers: planned.unknown.clone(),
         })
     }
@@ -166,6 +228,10 @@ impl Change {
         }));
         parts.extend(
             (self.connections > 0 && !self.added).then(|| count(self.connections, "open connection")),
+        );
+        parts.extend(
+            (self.recent_connections > 0)
+                .then(|| format!("{} in the last day", count(self.recent_connections, "connection"))),
         );
         let last_call = self.last_call.as_ref().and_then(|at| at.parse::<certus_pki::UnixTime>().ok());
         parts.extend(last_call.map(|at| format!("last call {}", at.relative_to(format::now()))));

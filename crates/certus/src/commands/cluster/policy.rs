@@ -60,7 +60,7 @@ impl SettingsData {
 /// The value of `--node-subject` for `worker/web-1`.
 const ROLE_AND_ID: &str = "role/id";
 
-fn node_subject(settings: &v1::Settings) -> &'static str {
+pub(super) fn node_subject(settings: &v1::Settings) -> &'static str {
     match (settings.role_in_subject(), settings.role_in_new_subjects) {
         (true, _) => ROLE_AND_ID,
         (false, true) => "mixed",
@@ -89,6 +89,30 @@ pub(super) fn settings_text(settings: &v1::Settings) -> [(&'static str, String);
     ]
 }
 
+/// Returns the options that change certificates.
+fn issuance(set: &SetPolicy) -> v1::SetSettingsRequest {
+    v1::SetSettingsRequest {
+        leaf_lifetime_secs: set.leaf_lifetime.map(Lifetime::secs),
+        issuer_lifetime_secs: set.issuer_lifetime.map(Lifetime::secs),
+        operator_lifetime_secs: set.operator_lifetime.map(OrDefault::secs),
+        key_type: set.key_type.clone(),
+        role_in_subject: set.node_subject.as_ref().map(|form| form == ROLE_AND_ID),
+        ..Default::default()
+    }
+}
+
+/// Returns all options except those of the webhook.
+pub(super) fn request(set: &SetPolicy) -> v1::SetSettingsRequest {
+    v1::SetSettingsRequest {
+        recover_within_secs: set.recover_within.map(Lifetime::secs),
+        forget_after_secs: set.forget_after.and_then(|after| after.0).map(Lifetime::secs),
+        never_forgets: set.forget_after.is_some_and(|after| after.0.is_none()),
+        public_url: set.url.as_ref().map(|url| url.0.as_ref().map(ToString::to_string).unwrap_or_default()),
+        archive_after_secs: set.archive_after.map(|after| after.0.map_or(0, |after| after.secs().max(1))),
+        ..issuance(set)
+    }
+}
+
 pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagnostic> {
     let notify = set.notify_file.as_deref().map(webhook::read).transpose()?;
     let format = set.notify_format.clone().unwrap_or_default();
@@ -98,23 +122,8 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
     let mut status = managers.status().await?;
     let mut policy = status.policy.unwrap_or_default();
     let mut settings = status.settings;
-    let issuance = v1::SetSettingsRequest {
-        leaf_lifetime_secs: set.leaf_lifetime.map(Lifetime::secs),
-        issuer_lifetime_secs: set.issuer_lifetime.map(Lifetime::secs),
-        operator_lifetime_secs: set.operator_lifetime.map(OrDefault::secs),
-        key_type: set.key_type.clone(),
-        role_in_subject: set.node_subject.as_ref().map(|form| form == ROLE_AND_ID),
-        ..Default::default()
-    };
+    let (issuance, change) = (issuance(&set), request(&set));
     let needs_renewal = issuance != v1::SetSettingsRequest::default();
-    let change = v1::SetSettingsRequest {
-        recover_within_secs: set.recover_within.map(Lifetime::secs),
-        forget_after_secs: set.forget_after.and_then(|after| after.0).map(Lifetime::secs),
-        never_forgets: set.forget_after.is_some_and(|after| after.0.is_none()),
-        public_url: set.url.map(|url| url.0.map(|url| url.to_string()).unwrap_or_default()),
-        archive_after_secs: set.archive_after.map(|after| after.0.map_or(0, |after| after.secs().max(1))),
-        ..issuance.clone()
-    };
     let is_changed = change != v1::SetSettingsRequest::default();
     if is_changed {
         let changed = settings.insert(managers.set_settings(change.clone()).await?);

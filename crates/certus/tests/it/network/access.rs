@@ -4,6 +4,7 @@ use std::fs;
 use std::io::Read;
 use std::net::TcpStream;
 
+use certus_testkit::rng::SeededRng;
 use serde_json::Value;
 
 use super::backends::{Backend, answering, call, hold, until_answering};
@@ -210,17 +211,37 @@ fn suggested_rules_replace_an_allow_without_a_failed_call() {
     assert_cut(held);
 }
 
+/// Returns a random condition, and whether it admits each of `api-1`, `api-2` and `job`.
+fn condition(rng: &mut SeededRng, depth: u32) -> (String, [bool; 3]) {
+    const SINGLES: [(&str, [bool; 3]); 5] = [
+        ("service:api", [true, true, false]),
+        ("service:other", [false; 3]),
+        ("spiffe://prod/worker/api-2", [false, true, false]),
+        ("spiffe://prod/worker/job", [false, false, true]),
+        ("'uri:spiffe://prod/worker/api-1*'", [true, false, false]),
+    ];
+    if depth == 0 {
+        let (text, admits) = SINGLES[rng.below(5) as usize];
+        return (text.to_owned(), admits);
+    }
+    let ((first, a), (second, b)) = (condition(rng, depth - 1), condition(rng, 0));
+    match rng.below(3) {
+        0 => (format!("{{not: {first}}}"), a.map(|admits| !admits)),
+        1 => (format!("{{all: [{first}, {second}]}}"), [0, 1, 2].map(|at| a[at] && b[at])),
+        _ => (format!("[{first}, {second}]"), [0, 1, 2].map(|at| a[at] || b[at])),
+    }
+}
+
 #[test]
 fn the_dry_run_the_list_and_explain_agree_with_real_calls() {
     const IDS: [&str; 3] = ["api-1", "api-2", "job"];
     let group = Group::of_one(&[]);
     let (_pay, _backend) = replica(&group, "a", "m1", "transport: tcp");
     let callers = IDS.map(|id| caller(&group, id, if id == "job" { "" } else { "api" }, "m1"));
-    for (from, expected) in [
-        ("{all: [service:api, {not: spiffe://prod/worker/api-2}]}", [true, false, false]),
-        ("{not: service:api}", [false, false, true]),
-        ("['uri:spiffe://prod/worker/api-*', service:other]", [true, true, false]),
-    ] {
+    let mut rng = SeededRng::new(1);
+    let generated =
+        std::iter::repeat_with(|| condition(&mut rng, 2)).filter(|(_, admits)| *admits != [true; 3]);
+    for (from, expected) in generated.take(8) {
         apply(&group, &["{to: pay, from: any}"], "").ok();
         callers.iter().for_each(|(worker, local)| until_answering(*local, &["a"], || worker.log()));
         let rule = format!("{{to: pay, from: {from}}}");

@@ -14,7 +14,7 @@ const isFull = process.env.CERTUS_BROWSER === "full";
 const pictures = process.env.CERTUS_SCREENSHOTS;
 const origin = new URL(link).origin;
 const PAGES = ["/", "/map", "/nodes/worker/db-1", "/explain?from=web-2&to=db-1", "/explain?code=CT-1108", "/nodes", "/certs",
-  "/tokens", "/accounts", "/waiting", "/audit", "/managers", "/rules", "/access", "/workloads", "/workloads/shop", "/certs/db-1", "/search?q=web"];
+  "/tokens", "/accounts", "/waiting", "/audit", "/managers", "/rules", "/access", "/access-log", "/workloads", "/workloads/shop", "/certs/db-1", "/search?q=web"];
 const VIEWS = [[1280, "light"], [320, "dark"], [1280, "dark"], [375, "light"]];
 
 const isFirefox = "CERTUS_FIREFOX" in process.env;

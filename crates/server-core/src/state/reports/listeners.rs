@@ -69,6 +69,7 @@ fn caller(row: &Row) -> Option<v1::CallerUse> {
         live: row.live.into(),
         last_at: if row.accepted > 0 { row.last_at } else { 0 },
         refused,
+        recent: 0,
     })
 }
 
@@ -105,6 +106,7 @@ pub fn sum_callers(mut callers: Vec<v1::CallerUse>) -> Vec<v1::CallerUse> {
             kept.live = kept.live.saturating_add(next.live);
             kept.last_at = kept.last_at.max(next.last_at);
             kept.refused |= next.refused;
+            kept.recent = kept.recent.saturating_add(next.recent);
         }
         is_same
     });

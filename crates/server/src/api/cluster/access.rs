@@ -1,54 +1,27 @@
-//! The calls about access rules: the list, the plan for a file, and `apply`.
+//! The calls about access: the list of rules, the access log, and a cluster's file.
 
 mod callers;
+mod file;
+mod log;
 mod plan;
+mod steps;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
-
-use certus_ca::store::{StoreError, View};
-use certus_ca::{Command, LifeCycleCommand, Task, access};
+use certus_ca::access;
 use certus_client::view::format::{named, short_node};
-use certus_pki::{AccessRules, Diagnostic, Epoch, Feature, Role, ServiceName, SpiffeId, error_code};
-use certus_raft::limits::COMMAND_BYTES;
-use certus_server_core::state::features::use_features;
+use certus_pki::{ServiceName, SpiffeId};
 use certus_server_core::state::group::REPLY_WITHIN;
 use certus_server_core::state::manager_clients::ManagerClient;
 use certus_server_core::state::replicated_state::StateError;
 use certus_server_core::state::reports::sum_listeners;
-use certus_wire::access::{rule_to_wire, rules_from_wire};
-use certus_wire::rpc::Incoming;
+use certus_wire::access::rule_to_wire;
 use certus_wire::traffic::condition_to_wire;
 use certus_wire::{epoch_to_wire, v1};
-use prost::Message;
 use tonic::Status;
-use tracing::info;
 
 use super::Cluster;
-use crate::api::{enforcement, refuse};
-
-/// The largest encoded file. The rules of a worker must fit into one message.
-const FILE_BYTES_MAX: usize = 4 << 20;
-/// The room that a log entry needs beside its command.
-const ENTRY_BYTES: usize = 1 << 10;
-
-/// The state that a file is compared with.
-struct Current {
-    rules: AccessRules,
-    version: Epoch,
-    is_withheld: bool,
-    /// True if an `apply` without changes has an effect too.
-    is_due: bool,
-}
-
-impl Current {
-    fn read(view: &dyn View) -> Result<Current, StoreError> {
-        let is_withheld = access::is_withheld(view)?;
-        let is_due = is_withheld || certus_ca::open_tasks(view)?.iter().any(|open| open.task == Task::Apply);
-        Ok(Current { rules: access::all_rules(view)?, version: access::version(view)?, is_withheld, is_due })
-    }
-}
+use crate::api::enforcement;
 
 impl Cluster {
     pub(super) async fn access_list(
@@ -97,68 +70,6 @@ impl Cluster {
         Ok(list)
     }
 
-    pub(super) async fn plan_file(&self, parts: Incoming<v1::FilePart>) -> Result<v1::FilePlan, Status> {
-        let (wanted, _) = receive(parts).await?;
-        let current = self.current_access().await?;
-        let changes = current.rules.changes_to(&wanted);
-        command(current.version, &changes, &self.context.identity)?;
-        let mut plan = v1::FilePlan {
-            base: Some(epoch_to_wire(current.version)),
-            rules_before: current.rules.count() as u64,
-            is_due: current.is_due,
-            ..Default::default()
-        };
-        if changes.is_empty() && !current.is_withheld {
-            plan.notes = self.unconfirmed(None).await?;
-            return Ok(plan);
-        }
-        // After a restore, workers may enforce other rules for any service.
-        let services =
-            changes.iter().filter(|_| !current.is_withheld).map(|change| change.service.to_string());
-        let listeners = self.listeners(services.collect(), true, &mut plan.notes).await;
-        let (cluster, now) = (&self.context.identity.cluster, self.context.state.now());
-        let (known, services) = self.context.state.scan(|view| {
-            let workers = certus_ca::active_of_role(view, Role::Worker)?;
-            let services =
-                BTreeSet::from_iter(workers.iter().flat_map(|worker| ServiceName::all_in(&worker.sans)));
-            Ok((callers::identify(view, cluster, &listeners, now)?, services))
-        })?;
-        let traffic = plan::Traffic { cluster, listeners: &listeners, known: &known, now };
-        plan.changes = traffic.effects(&changes, &wanted);
-        plan.notes.extend(traffic.notes(&changes, &wanted, &services));
-        plan.notes
-            .extend(current.is_withheld.then(|| traffic.lost_in_restore(&wanted)).into_iter().flatten());
-        Ok(plan)
-    }
-
-    /// Succeeds if the cluster already matches the file, so that a client can repeat the call.
-    pub(super) async fn apply_file(
-        &self,
-        parts: Incoming<v1::FilePart>,
-        by: SpiffeId,
-    ) -> Result<v1::ApplyReply, Status> {
-        let (wanted, base) = receive(parts).await?;
-        let current = self.current_access().await?;
-        let changes = current.rules.changes_to(&wanted);
-        let state = &self.context.state;
-        if changes.is_empty() && !current.is_due {
-            return Ok(v1::ApplyReply {
-                epoch: Some(epoch_to_wire(state.read(|view| certus_ca::epoch(view))?)),
-            });
-        }
-        if base != current.version {
-            return Err(refuse(certus_ca::Refusal::PlanOutdated));
-        }
-        use_features(&self.context.managers, Feature::SafeDefaults).await?;
-        let reply = self.propose(&command(base, &changes, &by)?).await?;
-        info!(%by, services = changes.len(), "the access rules were changed");
-        let mut epoch = state.read(|view| certus_ca::epoch(view))?;
-        if let certus_ca::Reply::Done { revision } = reply {
-            epoch.revision = revision;
-        }
-        Ok(v1::ApplyReply { epoch: Some(epoch_to_wire(epoch)) })
-    }
-
     /// Returns a note for the members of services, or of `service`, that may enforce earlier rules.
     async fn unconfirmed(&self, service: Option<&ServiceName>) -> Result<Vec<String>, Status> {
         let state = &self.context.state;
@@ -170,22 +81,29 @@ impl Cluster {
         let offline = reply.offline.into_iter().map(|offline| offline.node).collect();
         let mut notes = Vec::new();
         for (nodes, why) in [(offline, "offline"), (reply.pending, "not confirmed yet")] {
-            let mut members = Vec::new();
-            for node in nodes.iter().filter_map(|node| node.parse::<SpiffeId>().ok()) {
-                let names = state
-                    .read(|view| certus_ca::node(view, &node))?
-                    .map(|record| record.sans)
-                    .unwrap_or_default();
-                let is_member =
-                    ServiceName::all_in(&names).any(|own| service.is_none_or(|service| own == *service));
-                members.extend(is_member.then(|| node.id.to_string()));
-            }
+            let members = self.members_among(&nodes, |own| service.is_none_or(|service| own == service))?;
             notes.extend(
                 (!members.is_empty())
                     .then(|| format!("{} may enforce earlier rules: {why}", named(&members))),
             );
         }
         Ok(notes)
+    }
+
+    /// Returns the ids of those `nodes` that are members of a wanted service.
+    fn members_among(
+        &self,
+        nodes: &[String],
+        is_wanted: impl Fn(&ServiceName) -> bool,
+    ) -> Result<Vec<String>, StateError> {
+        let mut members = Vec::new();
+        for node in nodes.iter().filter_map(|node| node.parse::<SpiffeId>().ok()) {
+            let record = self.context.state.read(|view| certus_ca::node(view, &node))?;
+            let is_member =
+                record.is_some_and(|record| ServiceName::all_in(&record.sans).any(|own| is_wanted(&own)));
+            members.extend(is_member.then(|| node.id.to_string()));
+        }
+        Ok(members)
     }
 
     /// Puts the current rules into the report of a connected worker, whose own copy can be seconds older.
@@ -218,16 +136,6 @@ impl Cluster {
         Ok(report)
     }
 
-    /// Reads the rules with every change that is committed.
-    async fn current_access(&self) -> Result<Current, Status> {
-        let state = &self.context.state;
-        if state.may_lag() && !state.catch_up().await {
-            self.context.managers.require_majority().await?;
-            return Err(StateError::Behind.into());
-        }
-        Ok(state.scan(|view| Current::read(view))?)
-    }
-
     /// Returns the listeners at all managers, and adds to `notes` which ones are missing.
     async fn listeners(
         &self,
@@ -240,9 +148,18 @@ impl Cluster {
             let request = request.clone();
             async move { client.listeners_here(request).await }
         };
-        let (mut lists, missing) = self.context.managers.request_except(&[], call, REPLY_WITHIN).await;
+        let (managers, log) = (&self.context.managers, &self.context.access_log);
+        let copy = async {
+            if with_callers {
+                drop(log.copy(managers, i64::MAX, REPLY_WITHIN).await)
+            }
+        };
+        let ((mut lists, missing), ()) = tokio::join!(managers.request_except(&[], call, REPLY_WITHIN), copy);
         lists.push(certus_raft::storage::blocking(|| self.context.reports.listeners(&request)));
-        let v1::ListenerList { listeners, unknown } = sum_listeners(lists);
+        let v1::ListenerList { mut listeners, unknown } = sum_listeners(lists);
+        if with_callers {
+            self.add_last_day(&mut listeners);
+        }
         for (nodes, whose) in [
             (missing, "the workers of the managers that do not answer"),
             (unknown, "the workers whose reports are off or incomplete"),
@@ -255,38 +172,4 @@ impl Cluster {
         }
         listeners
     }
-}
-
-/// Returns the rules of a file, and the version on which its plan is based.
-async fn receive(mut parts: Incoming<v1::FilePart>) -> Result<(AccessRules, Epoch), Status> {
-    let (mut rules, mut bytes) = (Vec::new(), 0);
-    while let Some(part) = parts.message().await? {
-        bytes += part.encoded_len();
-        if bytes > FILE_BYTES_MAX {
-            let message = format!("the rules are larger than {} MiB", FILE_BYTES_MAX >> 20);
-            return Err(refuse(Diagnostic::new(error_code::CONFIGURATION, message)));
-        }
-        rules.extend(part.access);
-        if part.is_last {
-            let rules = rules_from_wire(&rules)?;
-            rules.check().map_err(refuse)?;
-            return Ok((rules, certus_wire::epoch(part.base.as_ref())));
-        }
-    }
-    Err(refuse(Diagnostic::new(error_code::BAD_MESSAGE, "the upload has ended before its last part")))
-}
-
-/// Fails if the changes do not fit into one entry of the log.
-fn command(base: Epoch, changes: &[certus_pki::AccessChange], by: &SpiffeId) -> Result<Command, Status> {
-    let command = Command::from(LifeCycleCommand::Apply { base, access: changes.to_vec(), by: by.clone() });
-    let bytes = certus_ca::format::encode_for_log(&command, None).map_err(refuse)?.len() + ENTRY_BYTES;
-    if bytes > COMMAND_BYTES {
-        let why = Diagnostic::new(error_code::CONFIGURATION, "the file changes too many rules at once")
-            .compared(
-                format!("at most {} KiB of added and removed rules", COMMAND_BYTES >> 10),
-                format!("{} KiB", bytes.div_ceil(1 << 10)),
-            );
-        return Err(refuse(why.hint("apply a file with a part of the changes first")));
-    }
-    Ok(command)
 }

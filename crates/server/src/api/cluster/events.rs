@@ -89,7 +89,7 @@ impl Cluster {
         }
     }
 
-    fn require_admin(&self, by: &SpiffeId) -> Result<(), Status> {
+    pub(super) fn require_admin(&self, by: &SpiffeId) -> Result<(), Status> {
         match self.grant_of(by, Grant::Admin)? {
             Grant::Admin => Ok(()),
             has => Err(refuse(

@@ -25,22 +25,7 @@ impl Cluster {
         request: v1::SetRuleRequest,
         by: SpiffeId,
     ) -> Result<v1::AdmissionRule, Status> {
-        let context = &self.context;
-        let (rule, _) = checked(&request, &context.identity.cluster).map_err(refuse)?;
-        if rule.is_for_pods() && context.admission.pods.get().is_none() {
-            let why =
-                Diagnostic::new(error_code::CONFIGURATION, "this manager has no keys for the tokens of pods");
-            return Err(refuse(why.hint("run the managers with `certus kubernetes manager`, or start each with --service-account-keys")));
-        }
-        // A typing error would otherwise show only at the first join.
-        if !rule.is_for_pods()
-            && rule.keys.is_none()
-            && let Some(why) = context.admission.issuer(&rule).fault().await
-        {
-            let message = format!("the identity provider's keys cannot be read: {}", why.message);
-            let why = Diagnostic { code: error_code::CONFIGURATION, message, ..why };
-            return Err(refuse(why.hint("--issuer must be exactly the claim `iss`. --issuer-roots names the roots of a private server, and --keys a fixed JWK set")));
-        }
+        let (rule, _) = self.checked_rule(&request, true).await.map_err(refuse)?;
         let name = rule.name.clone();
         let commands =
             match request.rule.map(|rule| rule.version).filter(|version| request.replace && *version > 0) {
@@ -55,6 +40,32 @@ impl Cluster {
         self.amend(&commands).await?;
         info!(rule = %name, %by, "a join rule was set");
         Ok(self.rules().await?.into_iter().find(|rule| rule.name == name.as_str()).unwrap_or_default())
+    }
+
+    /// Returns the rule if this manager can use it. With `may_call`, it reads the keys of the identity provider.
+    pub(super) async fn checked_rule(
+        &self,
+        request: &v1::SetRuleRequest,
+        may_call: bool,
+    ) -> Result<(AdmissionRule, Reach), Diagnostic> {
+        let context = &self.context;
+        let (rule, reach) = checked(request, &context.identity.cluster)?;
+        if rule.is_for_pods() && context.admission.pods.get().is_none() {
+            let why =
+                Diagnostic::new(error_code::CONFIGURATION, "this manager has no keys for the tokens of pods");
+            return Err(why.hint("run the managers with `certus kubernetes manager`, or start each with --service-account-keys"));
+        }
+        // A typing error would otherwise show only at the first join.
+        if may_call
+            && !rule.is_for_pods()
+            && rule.keys.is_none()
+            && let Some(why) = context.admission.issuer(&rule).fault().await
+        {
+            let message = format!("the identity provider's keys cannot be read: {}", why.message);
+            let why = Diagnostic { code: error_code::CONFIGURATION, message, ..why };
+            return Err(why.hint("--issuer must be exactly the claim `iss`. --issuer-roots names the roots of a private server, and --keys a fixed JWK set"));
+        }
+        Ok((rule, reach))
     }
 
     /// Returns the command for a token that hands its id over to `subject`.
@@ -276,7 +287,7 @@ fn checked(
     Ok((rule, reach))
 }
 
-fn from_wire(rule: v1::AdmissionRule, cluster: &ClusterName) -> Result<AdmissionRule, Malformed> {
+pub(super) fn from_wire(rule: v1::AdmissionRule, cluster: &ClusterName) -> Result<AdmissionRule, Malformed> {
     let given = |secs: u32| (secs > 0).then(|| Lifetime::from_secs(secs));
     let text = |text: String| (!text.is_empty()).then_some(text);
     let condition = |claim: v1::Claim| Condition {
@@ -307,7 +318,7 @@ fn from_wire(rule: v1::AdmissionRule, cluster: &ClusterName) -> Result<Admission
     })
 }
 
-fn to_wire(rule: AdmissionRule) -> v1::AdmissionRule {
+pub(super) fn to_wire(rule: AdmissionRule) -> v1::AdmissionRule {
     let for_people = rule.login.is_some();
     let Login { client_secret, scopes, redirects, has_all_user_names } = rule.login.unwrap_or_default();
     let claim = |Condition { claim, values }| {

@@ -20,6 +20,14 @@ use crate::api::tokens::token_to_wire;
 /// The profile name that permits all profiles.
 const ALL_PROFILES: &str = "all";
 
+/// The state before a change of the settings.
+pub(super) struct Before {
+    cluster: ClusterState,
+    issuers: Vec<IssuerView>,
+    is_new_type: bool,
+    has_url: bool,
+}
+
 impl Cluster {
     /// Returns the settings that apply to new certificates.
     pub(super) fn settings(&self, cluster: &ClusterState) -> Result<v1::Settings, Status> {
@@ -51,14 +59,7 @@ impl Cluster {
         by: SpiffeId,
     ) -> Result<v1::Settings, Status> {
         let patch = read_patch(request)?;
-        let (before, issuers) = self.signing_issuers()?;
-        let longest = request.leaf_lifetime_secs.max(request.operator_lifetime_secs);
-        if longest > Some(before.signed_lifetime().secs()) {
-            certus_server_core::state::company::require_room_for_issuer(&self.context.state)?;
-        }
-        let is_new_type = patch
-            .iter()
-            .any(|setting| matches!(setting, Setting::KeyType(new) if *new != self.key_type(&before)));
+        let before = self.before_settings(&patch)?;
         for feature in patch.iter().filter_map(Setting::feature) {
             use_features(&self.context.managers, feature).await?;
         }
@@ -73,13 +74,56 @@ impl Cluster {
         };
         self.amend(&commands).await?;
         info!(asked = ?request, %by, "the settings were changed");
-        if request.public_url.is_some() {
+        let after = self.after_settings(before).await?;
+        let policy = self.context.state.read(|view| certus_ca::policy(view))?;
+        Ok(v1::Settings { policy: Some(policy_to_wire(policy, &after)), ..self.settings(&after)? })
+    }
+
+    /// Checks that the issuers can follow `patch`.
+    pub(super) fn before_settings(&self, patch: &[Setting]) -> Result<Before, Status> {
+        let (cluster, issuers) = self.signing_issuers()?;
+        let is_longer = |setting: &Setting| matches!(setting, Setting::LeafLifetime(new) | Setting::OperatorLifetime(Some(new)) if *new > cluster.signed_lifetime());
+        if patch.iter().any(is_longer) {
+            certus_server_core::state::company::require_room_for_issuer(&self.context.state)?;
+        }
+        let is_new_type = patch
+            .iter()
+            .any(|setting| matches!(setting, Setting::KeyType(new) if *new != self.key_type(&cluster)));
+        let has_url = patch.iter().any(|setting| matches!(setting, Setting::PublicUrl(_)));
+        Ok(Before { cluster, issuers, is_new_type, has_url })
+    }
+
+    /// Waits for the issuers that the change demands. Returns the state after it.
+    pub(super) async fn after_settings(&self, before: Before) -> Result<ClusterState, Status> {
+        if before.has_url {
             // The operator's next command may renew all nodes.
             self.context.issuers.wait_until_current().await;
         }
-        let after = self.wait_for_issuers(&before, &issuers, is_new_type).await?;
-        let policy = self.context.state.read(|view| certus_ca::policy(view))?;
-        Ok(v1::Settings { policy: Some(policy_to_wire(policy, &after)), ..self.settings(&after)? })
+        self.wait_for_issuers(&before.cluster, &before.issuers, before.is_new_type).await
+    }
+
+    /// Returns each value whose setting would change nothing.
+    pub(super) fn settings_in_force(&self) -> Result<Vec<Setting>, Status> {
+        let (cluster, policy) = self
+            .context
+            .state
+            .read(|view| Ok((certus_ca::cluster_state(view)?, certus_ca::policy(view)?)))?;
+        let cluster = cluster.ok_or_else(|| refuse(not_initialised()))?;
+        let subjects = self.settings(&cluster)?;
+        let mut all = vec![
+            Setting::LeafLifetime(cluster.settings.leaf_lifetime),
+            Setting::IssuerLifetime(cluster.settings.issuer_lifetime),
+            Setting::OperatorLifetime(Some(cluster.lifetime_of(Role::Client))),
+            Setting::OperatorLifetime(cluster.life_cycle.as_ref().and_then(|state| state.operator_lifetime)),
+            Setting::KeyType(self.key_type(&cluster)),
+            Setting::PublicUrl(cluster.urls.current.clone()),
+            Setting::RecoverWithin(policy.recover_within),
+            Setting::ForgetAfter(policy.forget_after),
+            Setting::ArchiveAfter(policy.archive_after),
+        ];
+        let has_role = subjects.role_in_subject();
+        all.extend((has_role || !subjects.role_in_new_subjects).then_some(Setting::RoleInSubject(has_role)));
+        Ok(all)
     }
 
     /// Changes the settings that the call `SetPolicy` has.
@@ -213,7 +257,7 @@ impl Cluster {
     }
 }
 
-fn read_patch(request: &v1::SetSettingsRequest) -> Result<Vec<Setting>, Status> {
+pub(super) fn read_patch(request: &v1::SetSettingsRequest) -> Result<Vec<Setting>, Status> {
     let time = |secs: Option<u32>| secs.map(Lifetime::from_secs);
     let read_url = |text: &str| (!text.is_empty()).then(|| parsed("public_url", text)).transpose();
     let settings = [

@@ -49,6 +49,8 @@ pub(super) struct Watcher<'a> {
     pub(super) journal: Mutex<journal::Sent>,
     /// The services whose access rules the node gets, and the version that it was last sent.
     pub(super) access: (Vec<ServiceName>, Mutex<Option<Epoch>>),
+    /// False for a worker of 0.1.0.
+    pub(super) counts_calls: bool,
     pub(super) reporter: Reporter<'a>,
     /// The changes of the services that the node calls.
     pub(super) mailbox: Arc<Mailbox>,
@@ -206,8 +208,15 @@ impl Watcher<'_> {
         if let Some(traffic) = report.traffic.take() {
             progress.traffic_reports += 1;
             if progress.traffic_reports <= TRAFFIC_REPORTS_MAX {
+                if !self.counts_calls && (traffic.off || traffic.endpoints.iter().any(|one| !one.dialed)) {
+                    context.access_log.record_gap(&node.id, context.state.now());
+                }
                 context.reports.record(node, stream, traffic, context.state.now());
             }
+        }
+        if self.counts_calls && !report.calls.is_empty() {
+            let services = Vec::from_iter(self.access.0.iter().map(ServiceName::as_str));
+            context.access_log.record(&node.id, &services, take(&mut report.calls), context.state.now());
         }
         context.copies.sign_of_life(node, stream);
         match self.send_holders(&report.holders).await {

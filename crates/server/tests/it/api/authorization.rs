@@ -131,6 +131,7 @@ fn effect(call: &str) -> Effect {
         | "Cluster/SearchArchive"
         | "Cluster/ListAccess"
         | "Cluster/Plan"
+        | "Cluster/ListCalls"
         | "Cluster/ListWaiting"
         | "Cluster/ListAccounts"
         | "Cluster/ListRestored"
@@ -205,6 +206,7 @@ fn effect(call: &str) -> Effect {
         | "Quorum/Outbox"
         | "Quorum/ReadSegment"
         | "Quorum/ListenersHere"
+        | "Quorum/CallHours"
         | "Quorum/FollowDirectory"
         | "Quorum/DrainHere"
         | "Quorum/Redeem" => Effect::Other,

@@ -80,12 +80,16 @@ pub(super) fn nodes(book: &Book) {
         &[&start[..], &["--manager", &world.manager_address(), "--token-file", "pay-1.token"]].concat(),
     );
     until("the replica is listed", || world.run(&["service", "info", "pay"]).code == 0, || replica.log());
-    world.write("cluster.yaml", "access: [{to: pay, from: service:api, until: 2099-01-01}]");
+    world.write(
+        "cluster.yaml",
+        "access: [{to: pay, from: service:api, until: 2099-01-01}]\nsettings: {recover_within: 9d}",
+    );
     ask("certus apply", &["apply", "cluster.yaml", "--dry-run"]);
     ask("certus apply", &["apply", "cluster.yaml"]);
     ask("certus apply --export", &["apply", "--export"]);
     ask("certus access list", &["access", "list"]);
     ask("certus access suggest", &["access", "suggest"]);
+    ask("certus access log", &["access", "log"]);
     ask("certus service list", &["service", "list"]);
     ask("certus node drain", &["node", "drain", "pay-1", "--wait"]);
     ask("certus service info", &["service", "info", "pay"]);

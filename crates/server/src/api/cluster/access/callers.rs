@@ -9,13 +9,13 @@ use certus_pki::{
 };
 use certus_wire::v1;
 
-/// What the managers know of a caller.
+/// The credential by which the managers judge a caller.
 pub(super) enum Known {
-    /// It is a node, a workload or an application with this certificate.
+    /// The certificate of a node, a workload or an application.
     Certified(Box<(Peer, OtherNames)>),
-    /// It has shown a bearer token for this subject.
+    /// The subject of a bearer token.
     Bearer(String),
-    /// It is a node that was revoked, so no rule matters to it.
+    /// A revoked node, which no rule admits.
     Revoked,
 }
 

@@ -28,6 +28,7 @@ fn with_traffic<T>(enforced: &str, follows_rules: bool, check: impl FnOnce(&Traf
         live,
         last_at,
         refused,
+        recent: 0,
     };
     let now = UnixTime::from_secs(NOW);
     let listener = v1::ListenerUse {
