@@ -93,7 +93,7 @@ pub use command::file_step::FileStep;
 pub use command::life_cycle::{BeginGeneration, LifeCycleCommand};
 pub use command::service::ServiceCommand;
 pub use command::{Command, Genesis, UnrecordedCert};
-pub use decide::file::{Barrier, file_version, join_rule_barrier, workload_barrier};
+pub use decide::file::{Barrier, file_version, join_rule_barrier, rule_versions, workload_barrier};
 pub use decide::withdrawal::plan_withdrawal;
 pub use decide::{Decision, apply, apply_from, decide};
 pub use restore::{check_chain, distrust_unknown};

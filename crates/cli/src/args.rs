@@ -177,10 +177,10 @@ pub enum Command {
     /// List the services of a cluster, and show their replicas and callers
     #[command(subcommand, arg_required_else_help = true)]
     Service(ServiceCommand),
-    /// Make the cluster's access rules match a file
+    /// Make the cluster's access rules, join rules, workloads and settings match a file
     #[command(arg_required_else_help = true)]
     Apply(Apply),
-    /// List who may call which service, and suggest rules for the traffic
+    /// Show who may call which service and who did, and suggest rules
     #[command(subcommand, arg_required_else_help = true)]
     Access(AccessCommand),
     /// Allow, forbid and list the workloads that get SPIFFE certificates from workers

@@ -206,6 +206,19 @@ pub fn document(rules: &AccessRules, sections: Vec<(&'static str, Doc)>) -> Doc 
     Doc::Map([("access", Doc::List(rules.iter().map(item).collect()))].into_iter().chain(sections).collect())
 }
 
+/// Returns a file for printing as JSON: [`parse`] would take `${` in a value for a variable.
+pub fn for_json(file: &Doc) -> Doc {
+    match file {
+        Doc::Text(text) => Doc::Text(text.replace("${", "$${")),
+        Doc::Flag(_) | Doc::Number(_) => file.clone(),
+        Doc::List(items) => Doc::List(items.iter().map(for_json).collect()),
+        Doc::Map(pairs) => Doc::Map(pairs.iter().map(|(key, value)| (*key, for_json(value))).collect()),
+        Doc::Named(pairs) => {
+            Doc::Named(pairs.iter().map(|(key, value)| (key.clone(), for_json(value))).collect())
+        }
+    }
+}
+
 /// Returns the schema (JSON Schema 2020-12), with those of a join rule and of the settings.
 pub fn schema(join_rule: &Value, settings: &Value) -> Value {
     let rule = json!({
@@ -260,8 +273,11 @@ mod tests {
         for rules in [rules, AccessRules::default()] {
             assert_eq!(parsed(&document(&rules, Vec::new()).to_yaml()).unwrap(), rules);
         }
-        let rules = parsed(&FILE.replace("$${b}", "b")).unwrap();
-        assert_eq!(parsed(&serde_json::to_string(&document(&rules, Vec::new())).unwrap()).unwrap(), rules);
+        let rules = parsed(FILE).unwrap();
+        assert_eq!(
+            parsed(&serde_json::to_string(&for_json(&document(&rules, Vec::new()))).unwrap()).unwrap(),
+            rules
+        );
     }
 
     #[test]

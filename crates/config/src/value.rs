@@ -75,7 +75,7 @@ impl<'de> Visitor<'de> for BranchVisitor {
     }
 
     fn visit_unit<E: serde::de::Error>(self) -> Result<Branch, E> {
-        Err(E::custom("a value is missing"))
+        Err(E::custom("a value is missing, or a text in braces lacks its quotes"))
     }
 
     fn visit_bool<E: serde::de::Error>(self, value: bool) -> Result<Branch, E> {

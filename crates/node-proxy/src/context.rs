@@ -24,12 +24,12 @@ use crate::credentials::stale_gate::StaleGate;
 use crate::directory::Directory;
 use crate::error::ProxyError;
 use crate::links::Links;
+use crate::links::calls::Calls;
+use crate::links::lines::Lines;
 use crate::plaintext_clients::PlaintextClients;
 use crate::postgres_sessions::PostgresSessions;
 use crate::spec::access::Access;
 use crate::tokens::SharedKeys;
-use crate::traffic::calls::Calls;
-use crate::traffic::lines::Lines;
 
 /// The ALPN protocol of a stream without an end-to-end session.
 pub(crate) const ALPN: &[u8] = b"certus/1";

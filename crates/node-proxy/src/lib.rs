@@ -14,7 +14,7 @@ mod dial_queue;
 pub mod dialer;
 pub mod directory;
 pub mod error;
-mod links;
+pub mod links;
 mod listener;
 pub mod plaintext_clients;
 mod postgres_sessions;

@@ -1,6 +1,9 @@
 //! Counts the connections and failures of each listener and peer entry with each other party, for the reports to the
 //! managers.
 
+pub mod calls;
+pub mod lines;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,8 +1,6 @@
 //! The report that a node sends to the managers: its listeners and peer entries, and its links with their live
 //! connections.
 
-pub mod calls;
-pub mod lines;
 pub mod offers;
 
 use std::cmp::Reverse;
@@ -81,7 +79,7 @@ impl Proxy {
 
     /// Returns the sums for the managers' access log.
     #[doc(hidden)]
-    pub fn calls(&self) -> calls::Calls {
+    pub fn calls(&self) -> crate::links::calls::Calls {
         self.context.calls.clone()
     }
 

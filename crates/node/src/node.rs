@@ -306,7 +306,7 @@ impl Startup {
         let credential_store = context.wallet.clone();
         let clear = context.clear.clone();
         let audit_events = failures.trail().subscribe();
-        let (lines, connections) = certus_node_proxy::traffic::lines::Lines::channel();
+        let (lines, connections) = certus_node_proxy::links::lines::Lines::channel();
         context.lines = Some(lines);
         if self.member.is_some() {
             context.calls.start(self.credentials.now());

@@ -4219,7 +4219,7 @@ pub struct FilePlan {
     pub changes: ::prost::alloc::vec::Vec<PlannedRule>,
     #[prost(string, repeated, tag = "3")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// One sentence for each section that would lose more than half of its rules.
+    /// One sentence for each section that would lose more than half of its rules, and each join rule that would lose a claim.
     #[prost(string, repeated, tag = "4")]
     pub shrinks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// True if the checklist asks for an `apply`, or the rules are withheld, even without `changes`.
@@ -4263,7 +4263,7 @@ pub struct PlannedRule {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListenersRequest {
-    /// Only the listeners of these services; empty for all listeners.
+    /// Only the listeners of these services, and those without a service at their replicas; empty for all listeners.
     #[prost(string, repeated, tag = "1")]
     pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "2")]
@@ -4380,6 +4380,9 @@ pub struct CallList {
     /// `since` of the next page.
     #[prost(int64, optional, tag = "4")]
     pub next: ::core::option::Option<i64>,
+    /// True if a listener that the request selects has existed in these hours.
+    #[prost(bool, tag = "5")]
+    pub has_listener: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CallRow {
@@ -4397,7 +4400,7 @@ pub struct CallRow {
 pub struct CallGap {
     #[prost(int64, tag = "1")]
     pub hour: i64,
-    /// `no_reports`, `unfinished` or `partial`.
+    /// `no_reports`, `unfinished`, `partial` or `restored`.
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
     /// The ids of the first workers that it concerns.

@@ -11,11 +11,33 @@ use certus_subjects::decision::{Abort, ChangeSet, Refusal, Reply};
 use certus_subjects::history::{History, Topic};
 use certus_subjects::journal::{self, JournalEntry, Withdrawal};
 use certus_subjects::nodes::require_grant;
-use certus_subjects::rules::{admission_rule, admission_rules};
+use certus_subjects::rules::{AdmissionRule, admission_rule, admission_rules};
 use certus_subjects::store::{StoreError, View};
 use certus_subjects::tables::{Overlay, Write};
 
+use crate::command::Command;
+use crate::command::amendment::Amendment;
 use crate::command::file_step::FileStep;
+use crate::command::life_cycle::LifeCycleCommand;
+use crate::command::service::ServiceCommand;
+
+impl FileStep {
+    /// Returns the command that makes this change.
+    pub fn command(&self, by: &SpiffeId) -> Command {
+        let by = by.clone();
+        match self.clone() {
+            FileStep::SetRule(rule) => LifeCycleCommand::SetRule { rule: *rule, replace: true, by }.into(),
+            FileStep::RemoveRule(name) => LifeCycleCommand::RemoveRule { name, revoke: false, by }.into(),
+            FileStep::AllowWorkload { workload, nodes } => {
+                Command::Service(ServiceCommand::AllowWorkload { workload, nodes, by })
+            }
+            FileStep::ForbidWorkload { workload, nodes } => {
+                Command::Service(ServiceCommand::ForbidWorkload { workload, nodes, by })
+            }
+            FileStep::Settings(patch) => Command::Amend { amendment: Amendment::Settings(patch), by },
+        }
+    }
+}
 
 /// The reason why a file cannot set a rule. Only a command that names the rule can.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +90,21 @@ pub fn join_rule_barrier(view: &dyn View, name: &NodeId) -> Result<Option<Barrie
         _ if is_lost => Ok(Some(Barrier::Restored)),
         _ => unapproved(view),
     }
+}
+
+/// Returns every version that any join rule has had, the oldest first.
+///
+/// # Errors
+/// A [`StoreError`] if the store is damaged.
+pub fn rule_versions(view: &dyn View) -> Result<Vec<AdmissionRule>, StoreError> {
+    let rule = |event| {
+        if let Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) = event { Some(rule) } else { None }
+    };
+    Ok(History::of(view)?
+        .changes(Topic::AllRules)?
+        .into_iter()
+        .filter_map(|change| rule(change.event))
+        .collect())
 }
 
 /// Returns why a file cannot add this workload rule. `workload forbid` always revokes, so it is never undone.

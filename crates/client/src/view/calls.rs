@@ -16,6 +16,8 @@ pub const NO_REPORTS: &str = "no_reports";
 pub const UNFINISHED: &str = "unfinished";
 /// The reason for a gap: a worker has left calls out.
 pub const PARTIAL: &str = "partial";
+/// The reason for a gap: the managers may have only the sums that workers have repeated after a restore.
+pub const RESTORED: &str = "restored";
 
 /// The answer to a query.
 #[derive(Debug, Serialize)]
@@ -30,6 +32,9 @@ pub struct Log {
     pub incomplete: Vec<Gap>,
     /// The other limits of this answer.
     pub notes: Vec<String>,
+    /// The filters of the query, as text.
+    #[serde(skip)]
+    filters: String,
 }
 
 /// The connections of one caller at one listener.
@@ -60,7 +65,7 @@ pub struct Gap {
     pub since: String,
     /// The end of the last hour.
     pub until: String,
-    /// [`NO_REPORTS`], [`UNFINISHED`] or [`PARTIAL`].
+    /// [`NO_REPORTS`], [`UNFINISHED`], [`PARTIAL`] or [`RESTORED`].
     pub reason: String,
     /// The ids of the first workers that it concerns.
     pub workers: Vec<String>,
@@ -73,6 +78,7 @@ pub struct Pages {
     rows: BTreeMap<(Option<i64>, [String; 5]), v1::CallSum>,
     gaps: Vec<v1::CallGap>,
     notes: Vec<String>,
+    has_listener: bool,
 }
 
 impl Pages {
@@ -86,6 +92,7 @@ impl Pages {
             self.rows.entry(key).and_modify(|known| add(known, &new)).or_insert(new);
         }
         self.gaps.extend(page.gaps);
+        self.has_listener |= page.has_listener;
         let new = Vec::from_iter(page.notes.into_iter().filter(|note| !self.notes.contains(note)));
         self.notes.extend(new);
         self.rows.len()
@@ -113,19 +120,41 @@ impl Pages {
         self.notes.extend((request.since < oldest).then(|| {
             format!("the log is kept for {ACCESS_LOG_KEPT}, so it has nothing before {}", rfc3339(oldest))
         }));
+        // A mistyped name must not look as if nobody had called.
+        self.notes.extend(match (&*request.service, &*request.node, &*request.caller) {
+            (service, "", _) if !service.is_empty() && !self.has_listener => Some(format!(
+                "no service `{service}` had a listener in this period; for a worker, write worker/{service}"
+            )),
+            (_, node, _) if !node.is_empty() && !self.has_listener => {
+                Some(format!("no worker `{node}` had a listener in this period"))
+            }
+            (.., caller) if !caller.is_empty() && self.rows.is_empty() => Some(format!(
+                "no caller here has the name `{caller}`; check its spelling in the list of all callers"
+            )),
+            _ => None,
+        });
         let until = hour_of(request.until.saturating_add(HOUR_SECS - 1)).min(now.secs());
         Log {
             since: rfc3339(hour_of(request.since).max(oldest).min(until)),
             until: rfc3339(until),
             calls: self.rows.into_iter().map(row).collect(),
-            incomplete: periods(self.gaps),
+            incomplete: periods(self.gaps, until),
             notes: self.notes,
+            filters: [
+                ("to service:", &request.service),
+                ("to worker/", &request.node),
+                ("from ", &request.caller),
+            ]
+            .iter()
+            .filter(|(_, name)| !name.is_empty())
+            .map(|(what, name)| format!(", only {what}{name}"))
+            .collect(),
         }
     }
 }
 
 /// Joins adjacent hours with the same reason and workers.
-fn periods(mut hours: Vec<v1::CallGap>) -> Vec<Gap> {
+fn periods(mut hours: Vec<v1::CallGap>, end: i64) -> Vec<Gap> {
     hours.sort_by(|first, second| {
         (&first.reason, &first.workers, first.hour).cmp(&(&second.reason, &second.workers, second.hour))
     });
@@ -134,14 +163,52 @@ fn periods(mut hours: Vec<v1::CallGap>) -> Vec<Gap> {
     };
     let period = |hours: &[v1::CallGap]| {
         let v1::CallGap { hour, reason, workers } = hours[0].clone();
-        Gap { since: rfc3339(hour), until: rfc3339(hours[hours.len() - 1].hour + HOUR_SECS), reason, workers }
+        Gap {
+            since: rfc3339(hour),
+            until: rfc3339(end.min(hours[hours.len() - 1].hour + HOUR_SECS).max(hour)),
+            reason,
+            workers,
+        }
     };
     let mut periods = Vec::from_iter(hours.chunk_by(continues).map(period));
     periods.sort_by(|first, second| first.since.cmp(&second.since));
     periods
 }
 
+/// The headings of [`Log::file_rows`].
+pub const COLUMNS: [&str; 9] =
+    ["hour", "to", "listener", "from", "member_of", "connections", "first_seen", "last_seen", "note"];
+
+impl Log {
+    /// Returns the rows of a file. Those after the calls have only a note, so that the file states its own limits.
+    pub fn file_rows(&self) -> impl Iterator<Item = [String; 9]> {
+        let call = |row: &Row| {
+            let (hour, member_of, count) = (
+                row.hour.as_deref().unwrap_or_default(),
+                row.member_of.join(" "),
+                row.connections.to_string(),
+            );
+            [hour, &row.to, &row.listener, &row.from, &member_of, &count, &row.first_seen, &row.last_seen, ""]
+                .map(str::to_owned)
+        };
+        let gaps = self.incomplete.iter().map(|gap| format!("incomplete {}", gap.text()));
+        let notes = [format!("period {} to {}{}", self.since, self.until, self.filters)]
+            .into_iter()
+            .chain(gaps)
+            .chain(self.notes.iter().cloned());
+        self.calls
+            .iter()
+            .map(call)
+            .chain(notes.map(|note| ["", "", "", "", "", "", "", "", &note].map(str::to_owned)))
+    }
+}
+
 impl Row {
+    /// Returns the caller in its short form. A name that could pass for the id of a node is in quotes.
+    pub fn caller_text(&self) -> String {
+        if self.from.starts_with("spiffe://") { short_node(&self.from) } else { format!("\"{}\"", self.from) }
+    }
+
     /// Returns the called party in its short form, with the listener unless that has the name of the service.
     pub fn to_text(&self) -> String {
         match self.to.strip_prefix(ServiceName::PREFIX) {
@@ -158,10 +225,13 @@ impl Gap {
         let (Gap { since, until, .. }, workers) = (self, named(&self.workers));
         match self.reason.as_str() {
             NO_REPORTS => format!("{since} to {until}: no listener has reported"),
-            UNFINISHED => {
-                format!("{since} to {until}, and until a restart: {workers} crashed or went offline")
-            }
-            _ => format!("{since} to {until}: {workers} had too many callers, or does not report them"),
+            RESTORED => format!("{since} to {until}: calls from before the restore may be lost"),
+            UNFINISHED => format!(
+                "{since} to {until}: the last calls at {workers} were not reported, after a crash or without a manager"
+            ),
+            _ => format!(
+                "{since} to {until}: calls at {workers} were left out; check `report_connections` there"
+            ),
         }
     }
 }
@@ -173,15 +243,22 @@ pub fn add(sum: &mut v1::CallSum, new: &v1::CallSum) {
     sum.last_at = sum.last_at.max(new.last_at);
 }
 
-/// Returns true if `typed` is the name of a caller, the end of its SPIFFE ID, or one of its services as `service:NAME`.
+/// Returns true if `typed` is the name of a caller, the end of its SPIFFE ID, or one of its services. It may end in `*`,
+/// and have a prefix as in `allow`.
 pub fn is_caller(typed: &str, name: &str, member_of: &str) -> bool {
+    let fits = |pattern: &str, text: &str| {
+        // The name of an application is from its subject, where a backslash precedes special characters.
+        let [mut own, mut wanted] =
+            [text, pattern.trim_end_matches('*')].map(|text| text.bytes().filter(|byte| *byte != b'\\'));
+        wanted.all(|byte| own.next().is_some_and(|own| own.eq_ignore_ascii_case(&byte)))
+            && (pattern.ends_with('*') || own.next().is_none())
+    };
+    let is_member = |service: &str| member_of.split_whitespace().any(|own| fits(service, own));
     if let Some(service) = typed.strip_prefix(ServiceName::PREFIX) {
-        return member_of.split(' ').any(|own| own.eq_ignore_ascii_case(service));
+        return is_member(service);
     }
-    let split = name.len().checked_sub(typed.len()).and_then(|start| name.split_at_checked(start));
-    split.is_some_and(|(start, end)| {
-        end.eq_ignore_ascii_case(typed) && (start.is_empty() || start.ends_with('/'))
-    })
+    let bare = ["cn:", "dns:", "uri:"].iter().find_map(|prefix| typed.strip_prefix(prefix)).unwrap_or(typed);
+    fits(bare, name) || name.match_indices('/').any(|(at, _)| fits(bare, &name[at + 1..])) || is_member(typed)
 }
 
 /// Returns the request for what a user has typed: `to` is a service, or a worker as `worker/ID`.
@@ -204,6 +281,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_caller_is_found_as_people_type_it() {
+        let node = |typed| is_caller(typed, "spiffe://prod/worker/api-1", "api shop");
+        assert!(
+            ["API-1", "worker/api-1", "api-*", "shop", "service:sh*", "uri:spiffe://prod/*"]
+                .into_iter()
+                .all(node)
+        );
+        assert!(!["pi-1", "api-", "service:api-1", "client/api-1", "cn:shop"].into_iter().any(node));
+        assert!(["ann+db@example.org", "cn:ann\\+db@example.org"].into_iter().all(|typed| is_caller(
+            typed,
+            "ann\\+db@example.org",
+            ""
+        )));
+    }
+
+    #[test]
     fn pages_add_up_and_adjacent_gaps_join() {
         let hour = |number: i64| 1_800_000_000 + number * HOUR_SECS;
         let mut pages = Pages::default();
@@ -219,6 +312,7 @@ mod tests {
                 gaps: vec![v1::CallGap { hour: hour(number), reason: PARTIAL.into(), workers: Vec::new() }],
                 notes: vec!["once".into()],
                 next: None,
+                has_listener: true,
             });
         }
         let request = request(

@@ -39,10 +39,20 @@ fn row(visit: &Visit, row: &Row) -> Vec<Cell> {
 }
 
 pub(super) async fn log(visit: &Visit) -> Result<Page, Diagnostic> {
-    let (to, from, age) = (visit.get("to"), visit.get("from"), visit.parsed("last")?);
-    let request = calls::request(to, from, visit.now.minus(age.unwrap_or(Lifetime::from_days(7))), None);
+    let time_or_age = |name| match visit.get(name).parse() {
+        Ok(age) => Ok(Some(visit.now.minus(age))),
+        Err(_) => visit.parsed(name),
+    };
+    let (to, from) = (visit.get("to"), visit.get("from"));
+    let since = time_or_age("since")?.unwrap_or(visit.now.minus(Lifetime::from_days(7)));
+    let request = calls::request(to, from, since, time_or_age("until")?);
     let hourly = !visit.choice("sums", &["hourly"])?.is_empty();
     let log = visit.managers.calls(&v1::ListCallsRequest { hourly, ..request }).await?;
+    if visit.is_export() {
+        let rows = log.file_rows().map(|row| row.map(Cell::new).into()).collect();
+        let table = visit.paged(Table { rows, ..Table::new("", &calls::COLUMNS, "") }, None);
+        return Ok(Page { blocks: vec![Block::Table(table)], ..Page::default() });
+    }
     let time = |text: &str| Cell::time(text.parse().map_or(0, certus_pki::UnixTime::secs), visit.now);
     let row = |row: &calls::Row| {
         vec![
@@ -72,7 +82,8 @@ pub(super) async fn log(visit: &Visit) -> Result<Page, Diagnostic> {
     let filter = visit.filter(vec![
         Field::text("to", "To", "service:db"),
         Field::text("from", "From", "web-1"),
-        Field::text("last", "In the last", "7d"),
+        Field::text("since", "Since", "7d"),
+        Field::text("until", "Until", "2027-02-01"),
         Field::choice("sums", "Sums", "whole period", &["hourly"]),
     ]);
     let mut blocks = vec![Block::Form(filter), Block::Table(visit.paged(table, next.as_deref()))];
@@ -85,6 +96,9 @@ pub(super) async fn log(visit: &Visit) -> Result<Page, Diagnostic> {
     );
     blocks.extend((!gaps.is_empty()).then_some(Block::Messages("Calls may be missing", gaps)));
     let words = if hourly { "access log --hourly" } else { "access log" };
-    let command = visit.command(words, &[("--to", to), ("--from", from), ("--since", visit.get("last"))]);
+    let command = visit.command(
+        words,
+        &[("--to", to), ("--from", from), ("--since", visit.get("since")), ("--until", visit.get("until"))],
+    );
     Ok(Page { title: "Access log".to_owned(), command, blocks })
 }

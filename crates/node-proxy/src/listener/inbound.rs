@@ -22,6 +22,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::context::{ALPN, ALPN_CONFIRMED, ALPN_E2E, ProxyContext, node_stops};
 use crate::dial_queue::{DialError, DialQueue};
+use crate::links::calls::{OpenCall, Pair};
+use crate::links::lines::Ended;
 use crate::listener::backend::{BackendStream, dials_at_once};
 use crate::listener::health::Health;
 use crate::listener::proxy_header::{self, Addresses};
@@ -37,8 +39,6 @@ use crate::stream::link;
 use crate::stream::open_streams::CountedStream;
 use crate::stream::transport_stream::TransportStream;
 use crate::tokens::Tokens;
-use crate::traffic::calls::{OpenCall, Pair};
-use crate::traffic::lines::Ended;
 
 /// The protocols of a `tcp` listener without `alpn`. A client that offers both gets what it would use without ALPN. A
 /// gRPC client offers only `h2`, and refuses a server that does not select it.
@@ -455,7 +455,12 @@ impl Inbound {
         self.context.metrics.proxied(Side::Server, ended.is_ok(), to_service, to_client);
         if let Some(lines) = &self.context.lines {
             let (millis, error) = (began.elapsed().as_millis(), ended.as_ref().err());
-            lines.write(&self.spec, admission, &Ended { began_at, millis, from, bytes, error });
+            let service = self.spec.service.as_ref();
+            lines.write(
+                self.spec.access_log,
+                admission,
+                &Ended { listener: name, service, began_at, millis, from, to_service, to_client, error },
+            );
         }
         self.context.report_cut(self.details(&from.to_string()), admission);
         match ended {

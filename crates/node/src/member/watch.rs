@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use certus_client::api::{Api, ApiError, WatchStream};
 use certus_client::skew::ClockCheck;
-use certus_node_proxy::traffic::calls::Calls;
+use certus_node_proxy::links::calls::Calls;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::renewal::backoff_secs;
 use certus_pki::{Bundle, KeptTrust, Revocation};

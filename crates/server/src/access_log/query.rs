@@ -12,7 +12,7 @@ use certus_wire::traffic::{HOUR_SECS, hour_of};
 use certus_wire::v1;
 
 use super::AccessLog;
-use super::hour::{HourFile, PARTIAL, Process, UNFINISHED};
+use super::hour::{Cells, HourFile, PARTIAL, Process, UNFINISHED};
 
 /// A page ends after the hour that exceeds one of these.
 const PAGE_ROWS: usize = 50_000;
@@ -40,6 +40,7 @@ impl AccessLog {
         now: UnixTime,
     ) -> v1::CallList {
         let (began, mut list, mut rows) = (Instant::now(), v1::CallList::default(), Rows::default());
+        let mut others = BTreeSet::new();
         let first = hour_of(request.since.max(now.minus(ACCESS_LOG_KEPT).secs()));
         for start in (first..request.until.min(now.secs() + 1)).step_by(HOUR_SECS as usize) {
             if start > first && (rows.rows.len() > PAGE_ROWS || began.elapsed() > PAGE_TIME) {
@@ -61,9 +62,26 @@ impl AccessLog {
                 continue;
             };
             rows.add(&file, request);
+            for process in file
+                .processes
+                .iter()
+                .filter(|one| is_at_node(&file, one, request) && serves(&file, one, request))
+            {
+                list.has_listener = true;
+                let is_other = |sum: &Cells| file.name(sum[0]).is_empty() && !file.name(sum[2]).is_empty();
+                if !request.service.is_empty()
+                    && others.len() < WORKERS_MAX
+                    && process.sums().iter().any(is_other)
+                {
+                    others.insert(file.name(process.worker).to_owned());
+                }
+            }
             list.gaps.extend(gaps(&file, request, &is_connected, now));
         }
         list.rows = rows.rows.into_values().collect();
+        list.notes.extend(others.iter().map(|id| {
+            format!("the replica {id} also had calls at a listener without `service`; see worker/{id}")
+        }));
         list.notes.extend(
             self.fault
                 .lock()
@@ -132,6 +150,10 @@ fn is_at_node(file: &HourFile, process: &Process, request: &v1::ListCallsRequest
     request.node.is_empty() || file.name(process.worker).eq_ignore_ascii_case(&request.node)
 }
 
+fn serves(file: &HourFile, process: &Process, request: &v1::ListCallsRequest) -> bool {
+    request.service.is_empty() || process.sums().iter().any(|sum| file.name(sum[0]) == request.service)
+}
+
 /// Returns the gaps of the workers that `request` concerns.
 fn gaps(
     file: &HourFile,
@@ -147,12 +169,12 @@ fn gaps(
         let worker = file.name(process.worker);
         // The processes of a worker are adjacent, the newest last.
         let is_replaced = || file.processes.get(place + 1).is_some_and(|next| next.worker == process.worker);
-        let serves = || {
-            request.service.is_empty()
-                || process.sums().iter().any(|sum| file.name(sum[0]) == request.service)
-        };
+        let serves = || serves(file, process, request);
+        // A process that was cut short, or that has told nothing, may have had any service.
+        let has_only_listeners =
+            || !process.sums().is_empty() && process.sums().iter().all(|sum| file.name(sum[2]).is_empty());
         match process.state {
-            PARTIAL => _ = partial.insert(worker),
+            PARTIAL if serves() || !has_only_listeners() => _ = partial.insert(worker),
             UNFINISHED if (is_over || is_replaced() || !is_connected(worker)) && serves() => {
                 _ = unfinished.insert(worker)
             }

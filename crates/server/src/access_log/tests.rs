@@ -1,3 +1,5 @@
+//! Merges, queries, limits and faults of the access log, with files and without a cluster.
+
 use certus_pki::defaults::ACCESS_LOG_HOUR_BYTES_MAX;
 use tempfile::TempDir;
 

@@ -175,6 +175,7 @@ impl<'a> Topic<'a> {
     fn name(self) -> String {
         match self {
             Topic::Rule(name) => format!("rule {name}"),
+            Topic::AllRules => "rule ".to_owned(),
             Topic::Terms(token) => format!("terms {token}"),
             Topic::BlockEnd(None) => "block end ".to_owned(),
             Topic::BlockEnd(Some(target)) => format!("block end {}", Sha256::of(&target.encode())),
@@ -186,7 +187,7 @@ impl<'a> Topic<'a> {
 
     fn span(self) -> Span<PastChange> {
         match self {
-            Topic::BlockEnd(None) => PAST_CHANGES.under(self.name()),
+            Topic::AllRules | Topic::BlockEnd(None) => PAST_CHANGES.under(self.name()),
             _ => PAST_CHANGES.under(Nul(self.name())),
         }
     }

@@ -67,6 +67,8 @@ pub struct PastChange {
 /// What past changes are looked up by.
 #[derive(Clone, Copy)]
 pub enum Topic<'a> {
+    /// The changes of all join rules.
+    AllRules,
     /// A join rule was set or removed.
     Rule(&'a NodeId),
     /// The SANs or the settings of a token were changed.

@@ -77,7 +77,7 @@ pub(super) fn describe(kind: HolderKind, outcome: Outcome) -> Description {
             ("{} will stay valid until expiry, but cannot renew", None)
         }
         (Outcome::Suspended, Worker | Pod | Operator) => {
-            ("{} will stay valid until expiry, but cannot renew while the join rule is suspended", None)
+            ("{} will stay valid until expiry, but cannot renew without an active join rule", None)
         }
         (Outcome::Suspended, _) => {
             ("{} will stay valid until expiry, but cannot renew while the ACME account is suspended", None)

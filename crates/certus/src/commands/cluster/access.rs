@@ -78,25 +78,8 @@ async fn log(context: &Context, args: AccessLog) -> Result<Exit, Diagnostic> {
     let log = context.managers().await?.calls(&request).await?;
     let gaps = log.incomplete.iter().map(|gap| format!("incomplete {}", gap.text()));
     if args.csv {
-        let headings =
-            ["hour", "to", "listener", "from", "member_of", "connections", "first_seen", "last_seen"];
-        let row = |row: &calls::Row| {
-            let (hour, member_of, connections) =
-                (row.hour.clone().unwrap_or_default(), row.member_of.join(" "), row.connections.to_string());
-            csv::line([
-                &hour,
-                &row.to,
-                &row.listener,
-                &row.from,
-                &member_of,
-                &connections,
-                &row.first_seen,
-                &row.last_seen,
-            ])
-        };
-        terminal.bytes(
-            String::from_iter([csv::line(headings)].into_iter().chain(log.calls.iter().map(row))).as_bytes(),
-        )?;
+        let lines = [csv::line(calls::COLUMNS)].into_iter().chain(log.file_rows().map(csv::line));
+        terminal.bytes(String::from_iter(lines).as_bytes())?;
         gaps.chain(log.notes.iter().cloned()).for_each(|note| terminal.note(&note));
         return Ok(Exit::Done);
     }
@@ -104,14 +87,7 @@ async fn log(context: &Context, args: AccessLog) -> Result<Exit, Diagnostic> {
         let row = |row: &calls::Row| {
             let member_of = if row.member_of.is_empty() { "-".to_owned() } else { row.member_of.join(" ") };
             let [first, last] = [&row.first_seen, &row.last_seen].map(String::clone);
-            vec![
-                row.to_text(),
-                format::short_node(&row.from),
-                member_of,
-                format::thousands(row.connections),
-                first,
-                last,
-            ]
+            vec![row.to_text(), row.caller_text(), member_of, format::thousands(row.connections), first, last]
         };
         let headings = ["TO", "FROM", "MEMBER OF", "CONNECTIONS", "FIRST SEEN", "LAST SEEN"];
         let mut lines =
@@ -139,7 +115,9 @@ pub(super) async fn print_file(
     let rules =
         rules_from_wire(&[&list.rules[..], &list.suggested].concat()).map_err(super::apply::bad_answer)?;
     let document = cluster_file::document(&rules, sections);
-    context.terminal.report_document(&document, || document.to_yaml().trim_end().to_owned());
+    context
+        .terminal
+        .report_document(&cluster_file::for_json(&document), || document.to_yaml().trim_end().to_owned());
     if request.suggest {
         let (new, known) =
             (count(list.suggested.len() as u64, "new rule"), count(list.rules.len() as u64, "rule"));

@@ -150,6 +150,7 @@ impl Report {
         let signs = |sign: char| lines.iter().filter(|line| line.starts_with(sign)).count() as u64;
         let (added, removed, changed, is_same) =
             (count(signs('+'), "rule"), signs('-'), signs('~'), lines.is_empty());
+        let all = count(lines.len() as u64, "change");
         let effects = if self.dry_run { effects::hypothetical(&self.effects) } else { self.effects.clone() };
         lines.extend(effects::lines(&effects).lines().skip(1).map(str::to_owned));
         lines.extend(self.skipped.iter().map(|skipped| format!("skipped: {skipped}")));
@@ -159,16 +160,12 @@ impl Report {
                 "the managers' rules match the file, but wait for `apply` since a restore or a compromise"
                     .to_owned()
             }
-            (false, true) if is_due => "confirmed the managers' rules".to_owned(),
+            (false, true) if is_due => "confirmed the managers' access rules".to_owned(),
             (_, true) if self.differs => "the cluster matches the rest of the file".to_owned(),
             (_, true) => "the cluster matches the file".to_owned(),
-            (true, false) if changed > 0 => {
-                format!("would add {added}, change {changed} and remove {removed}; nothing was changed")
-            }
+            (true, false) if changed > 0 => format!("would make {all}; nothing was changed"),
             (true, false) => format!("would add {added} and remove {removed}; nothing was changed"),
-            (false, false) if changed > 0 => {
-                format!("added {added}, changed {changed} and removed {removed}")
-            }
+            (false, false) if changed > 0 => format!("made {all}"),
             (false, false) => format!("added {added} and removed {removed}"),
         });
         lines.extend(enforced.map(|reply| enforcement::enforced(reply, format::now())));

@@ -151,6 +151,8 @@ fn a_restore_brings_no_removed_rule_back() {
     assert!(!is_admitted(by_api));
     let asks_for_apply = || group.world.line("cluster status").stdout.contains("certus apply FILE");
     assert!(asks_for_apply());
+    let log = || group.world.line("access log").stdout;
+    until("the log names its loss", || log().contains("from before the restore may be lost"), log);
 
     // The backup's own rules would let the caller back in, and the dry run says so.
     let stale = apply(&group, &[API, JOB], "--dry-run");

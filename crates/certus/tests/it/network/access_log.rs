@@ -74,6 +74,10 @@ fn the_log_outlives_the_worker_a_lost_manager_and_a_restart_of_the_others() {
     assert!(log["notes"].to_string().contains("m3"), "{log}");
     let csv = group.world.line(&format!("access log {first} --csv")).ok().stdout;
     assert!(csv.contains(r#","service:pay","pay","spiffe://prod/worker/api-1","api","5","#), "{csv}");
+    assert!(csv.contains(r#""","incomplete 20"#), "{csv}");
+    for (filter, note) in [("--to pya", "no service `pya`"), ("--from apii", "no caller here")] {
+        assert!(group.world.line(&format!("access log {filter}")).ok().stdout.contains(note), "{filter}");
+    }
 }
 
 #[test]
@@ -105,5 +109,5 @@ fn calls_during_an_outage_arrive_later_and_a_crash_is_named() {
 
     pay.end_by(rustix::process::Signal::KILL);
     let log = || group.world.line("access log --since 1h").stdout;
-    until("the crash is named", || log().contains("a crashed or went offline"), log);
+    until("the crash is named", || log().contains("the last calls at a were not reported"), log);
 }

@@ -117,8 +117,13 @@ fn i10_no_file_undoes_a_revocation_or_a_suspension_even_after_a_restore() {
     group.world.line("cluster restore b --data-dir m1 --passphrase-file pass").ok();
     group.start("m1");
     assert_eq!(skipped(&group), 3);
-    let approve = || group.world.line("approve --restored --yes");
-    until("the restore is approved", || approve().code == 0, || approve().stderr);
+    let info = || json(&group, "node info web-1");
+    until(
+        "the worker has returned its journal",
+        || info()["enforces_revision"].is_u64(),
+        || info().to_string(),
+    );
+    group.world.line("approve --restored --yes").ok();
     assert_eq!(skipped(&group), 2);
     assert_eq!(
         (names(&group, "admit list", "name"), names(&group, "workload list", "nodes")),
@@ -132,4 +137,34 @@ fn i10_no_file_undoes_a_revocation_or_a_suspension_even_after_a_restore() {
     world.line("cert revoke client/eve --reason key-compromise").ok();
     assert_eq!(skipped(&group), 2);
     assert!(names(&group, "admit list", "suspended_at")[0].is_string());
+    // Only `admit remove --revoke` would end the attacker's workers too.
+    assert_eq!(apply(&group, "admit: {}", "--yes").code, 3);
+    assert_eq!(names(&group, "admit list", "name"), json!(["vms"]));
+}
+
+#[test]
+fn no_file_brings_back_replaced_keys_or_drops_a_claim_unasked() {
+    let group = cluster();
+    let (world, file) = (&group.world, format!("admit: {{{CI}}}"));
+    apply(&group, &file.replace("sub: job", "sub: job, ref: main"), "").ok();
+    apply(&group, &file, "").failed(2, "CT-5101");
+    apply(&group, &file, "--yes").ok();
+
+    world.line("key create --output next.key").ok();
+    world.write("next.json", &world.line("jwt keys next.key").ok().stdout);
+    world.line("admit add ci --replace --issuer ci --keys next.json --grant admin").ok();
+    world.write("both.json", &world.line("jwt keys next.key issuer.key").ok().stdout);
+    let renamed =
+        format!("admit: {{{}, {}}}", CI.replace("issuer.json", "next.json"), CI.replacen("ci", "new", 1));
+    for old in [file.clone(), file.replace("issuer.json", "both.json"), renamed] {
+        let said = apply(&group, &old, "");
+        assert!(said.code == 3 && said.stdout.contains("again that was taken out"), "{}", said.stdout);
+    }
+    // The file can always take a key out.
+    world.line("admit add ci --replace --issuer ci --keys both.json --grant admin").ok();
+    apply(&group, &file.replace("issuer.json", "next.json"), "").ok();
+    assert_eq!(
+        apply(&group, &file.replace("issuer.json", "next.json"), "--json").ok().json()["differs"],
+        false
+    );
 }

@@ -37,7 +37,7 @@ pub struct Apply {
     /// Show the difference, and the callers that it concerns; change nothing
     #[arg(long, conflicts_with_all = ["export", "schema"])]
     pub dry_run: bool,
-    /// Do not ask, even if less than half of the rules of a section remain
+    /// Do not ask, even if a section loses most of its rules, or a join rule loses a claim
     #[arg(long, conflicts_with_all = ["export", "schema"])]
     pub yes: bool,
     /// Longest time to wait for the workers
@@ -82,7 +82,8 @@ Examples:
 #[derive(Args)]
 #[command(
     after_help = "Shows the callers that the workers' listeners have accepted, in whole hours, and names the hours
-that may be incomplete. `certus node audit` has the refused ones.
+that may be incomplete. The probes of a caller's worker count as connections. `certus node audit`
+has the refused callers.
 
 Examples:
   certus access log --to service:db
@@ -93,7 +94,7 @@ pub struct AccessLog {
     /// Only calls to this service, or to a worker as worker/ID
     #[arg(long, value_name = "SERVICE", value_parser = callee)]
     pub to: Option<String>,
-    /// Only this caller, or the members of a service as service:NAME
+    /// Only this caller, or the members of this service; it may end in *
     #[arg(long, value_name = "CALLER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub from: Option<String>,
     /// From this time on; `3d` means three days ago

@@ -44,7 +44,7 @@ fn of_node(
     {
         let v1::EndpointSettings { service, follows_rules, .. } = settings.unwrap_or_default();
         // Only a member speaks for a service: another worker could have rules suggested for it.
-        if is_wanted(&service) && (service.is_empty() || served.contains(&service)) {
+        if service.is_empty() || (is_wanted(&service) && served.contains(&service)) {
             let rows = report.rows.iter().filter(|row| with_callers && !row.is_dialed && *row.name == name);
             let callers = rows.filter_map(caller).collect();
             list.listeners.push(v1::ListenerUse {

@@ -199,7 +199,7 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             )
         }
         LifeCycleEvent::FileApplied { services } => {
-            ("file_applied", vec![("changed services", services.to_string())])
+            ("file_applied", vec![("services with changed access", services.to_string())])
         }
         LifeCycleEvent::RootKeyDeleted => ("root_key_deleted", Vec::new()),
         LifeCycleEvent::NodesRevoked { nodes } => ("nodes_revoked", list("nodes", nodes.iter())),

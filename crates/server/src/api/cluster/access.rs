@@ -4,6 +4,7 @@ mod callers;
 mod file;
 mod log;
 mod plan;
+mod provider_keys;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ use certus_server_core::state::group::REPLY_WITHIN;
 use certus_server_core::state::manager_clients::ManagerClient;
 use certus_server_core::state::replicated_state::StateError;
 use certus_server_core::state::reports::sum_listeners;
+use certus_server_core::state::view::Connected;
 use certus_wire::access::rule_to_wire;
 use certus_wire::traffic::condition_to_wire;
 use certus_wire::{epoch_to_wire, v1};
@@ -52,11 +54,21 @@ impl Cluster {
             return Ok(list);
         }
         let services = service.iter().map(ToString::to_string).collect();
-        let (mut listeners, unconfirmed) = tokio::join!(
+        let (mut listeners, connected, unconfirmed) = tokio::join!(
             self.listeners(services, request.suggest, &mut list.notes),
+            self.context.view.connected_everywhere(),
             self.unconfirmed(service.as_ref())
         );
         list.notes.extend(unconfirmed?);
+        let away = self.offline_members(&connected, &request.service)?;
+        list.notes.extend(
+            (!away.is_empty())
+                .then(|| format!("the listeners of offline workers are missing: {}", named(&away))),
+        );
+        for other in listeners.extract_if(.., |one| service.is_some() && one.service.is_empty()) {
+            let nodes = named(&Vec::from_iter(other.nodes.iter().map(|node| short_node(node))));
+            list.notes.push(format!("the replica {nodes} also has the listener `{}` without `service`; the whole list has its callers", other.name));
+        }
         if request.suggest {
             // A listener that follows the rules has admitted nobody else, but its report may be older than they are.
             listeners.retain(|listener| withheld || !listener.follows_rules);
@@ -88,6 +100,16 @@ impl Cluster {
             );
         }
         Ok(notes)
+    }
+
+    /// Returns the ids of the offline members of `service`, or of all offline workers if that is empty.
+    fn offline_members(&self, connected: &Connected, service: &str) -> Result<Vec<String>, Status> {
+        let away =
+            Vec::from_iter(enforcement::offline(&self.context, connected)?.0.into_iter().map(|one| one.node));
+        Ok(match service {
+            "" => away.iter().map(|node| short_node(node)).collect(),
+            service => self.members_among(&away, |own| own.as_str() == service)?,
+        })
     }
 
     /// Returns the ids of those `nodes` that are members of a wanted service.

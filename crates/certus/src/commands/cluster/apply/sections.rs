@@ -68,7 +68,7 @@ fn join_rule(
 }
 
 fn command<T: Args>() -> Command {
-    let mut command = T::augment_args(Command::new("apply").no_binary_name(true).disable_help_flag(true));
+    let mut command = T::augment_args(Command::default().no_binary_name(true).disable_help_flag(true));
     command.build();
     command
 }

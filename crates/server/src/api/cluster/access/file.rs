@@ -108,7 +108,7 @@ impl Cluster {
         let mut plan = v1::FilePlan {
             base: base.as_bytes().to_vec(),
             changes: Vec::new(),
-            notes,
+            notes: [notes, steps.notes].concat(),
             shrinks: steps.shrinks,
             is_due,
             steps: steps.shown,
@@ -199,7 +199,10 @@ impl Cluster {
             .filter_map(|request| Some((request, request.rule.as_ref().filter(|rule| is_set(&rule.name))?)));
         let checks = changed.map(async |(request, rule)| {
             let checked = self.checked_rule(request, may_call).await;
-            let (_, reach) = checked.map_err(|why| refuse(why.fact("join rule", &rule.name)))?;
+            let (_, reach) = checked.map_err(|why| {
+                let hint = why.hint.as_ref().map(|hint| hint.replace("--force", "`force: true`"));
+                refuse(Diagnostic { hint, ..why }.fact("join rule", &rule.name))
+            })?;
             let doubt = || format!("join rule {}: {}", rule.name, certus_client::view::join_rule::whom(rule));
             Ok::<_, Status>((reach == Reach::Unknown).then(doubt))
         });

@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use certus_client::view::calls::{NO_REPORTS, RESTORED};
 use certus_client::view::format::{named, short_node};
-use certus_pki::{Lifetime, Role, SpiffeId};
+use certus_pki::defaults::UNSENT_CALLS_KEPT;
+use certus_pki::{Lifetime, Role};
 use certus_runtime::blocking;
 use certus_server_core::state::group::REPLY_WITHIN;
 use certus_server_core::state::reports::sum_callers;
+use certus_wire::traffic::{HOUR_SECS, hour_of};
 use certus_wire::v1;
 use tonic::Status;
 
 use super::Cluster;
-use crate::api::enforcement::offline;
 
 impl Cluster {
     pub(in crate::api::cluster) async fn calls(
@@ -33,6 +35,16 @@ impl Cluster {
         let workers = connected.keys().filter(|node| node.role == Role::Worker);
         let workers: HashSet<&str> = workers.map(|node| node.id.as_str()).collect();
         let mut list = blocking(|| log.query(request, |id| workers.contains(id), now));
+        if let Some(restore) = context.state.read(|view| certus_ca::journal::last_restore(view))? {
+            // Workers repeat their recent sums, so such an hour can look whole.
+            let first = hour_of(request.since.max(restore.at.minus(UNSENT_CALLS_KEPT).secs()));
+            let hours = (first..list.next.unwrap_or(request.until).min(restore.at.secs() + 1))
+                .step_by(HOUR_SECS as usize);
+            let has_reports =
+                |hour: &i64| !list.gaps.iter().any(|gap| gap.hour == *hour && gap.reason == NO_REPORTS);
+            let gap = |hour| v1::CallGap { hour, reason: RESTORED.to_owned(), workers: Vec::new() };
+            list.gaps.extend(Vec::from_iter(hours.filter(has_reports).map(gap)));
+        }
         if next.is_some_and(|next| next > request.since) {
             list.notes.push(format!(
                 "manager {} is still copying earlier hours from the others",
@@ -41,21 +53,13 @@ impl Cluster {
         }
         if !missing.is_empty() {
             let managers = named(&Vec::from_iter(missing.iter().map(|node| short_node(node))));
-            list.notes.push(format!("calls that only {managers} has may be missing: no answer"));
+            list.notes.push(format!("no answer from manager {managers}, so the last calls that workers have reported there may be missing"));
         }
-        let away = offline(context, &connected)?.0.into_iter().map(|one| one.node);
-        let is_asked = |node: &String| {
-            request.node.is_empty()
-                || node.parse().is_ok_and(|node: SpiffeId| node.id.as_str() == request.node)
-        };
-        let away = Vec::from_iter(away.filter(is_asked));
-        let away = match request.service.as_str() {
-            "" => away.iter().map(|node| short_node(node)).collect(),
-            service => self.members_among(&away, |own| own.as_str() == service)?,
-        };
+        let mut away = self.offline_members(&connected, &request.service)?;
+        away.retain(|id| request.node.is_empty() || id.eq_ignore_ascii_case(&request.node));
         list.notes.extend(
             (!away.is_empty())
-                .then(|| format!("offline, so calls since then are not known yet: {}", named(&away))),
+                .then(|| format!("offline now, and unable to report if still running: {}", named(&away))),
         );
         Ok(list)
     }

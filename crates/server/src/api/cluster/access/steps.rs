@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{AdmissionRule, Barrier, FileStep, Setting};
-use certus_client::view::format::count;
+use certus_client::view::format::{count, named};
 use certus_client::view::join_rule::{self, options};
-use certus_pki::{NodeId, SpiffeId};
+use certus_pki::{NodeId, Role, SpiffeId};
 use certus_wire::{parsed, v1};
 use tonic::Status;
 
-use super::Cluster;
+use super::{Cluster, provider_keys};
 use crate::api::cluster::{rules, settings};
 
 /// The patterns of each workload.
@@ -31,6 +31,7 @@ pub(super) struct Steps {
     pub(super) steps: Vec<FileStep>,
     pub(super) shown: Vec<v1::PlannedStep>,
     pub(super) skipped: Vec<String>,
+    pub(super) notes: Vec<String>,
     pub(super) shrinks: Vec<String>,
 }
 
@@ -86,8 +87,8 @@ impl Steps {
 
     fn skip(&mut self, rule: &str, barrier: Barrier, [confirm, add]: [&str; 2]) {
         self.skipped.push(match barrier {
-            Barrier::Suspended => format!("{rule} is suspended after a compromise; to end that: {confirm}"),
-            Barrier::Revoked => format!("{rule} was removed and its certificates revoked; remove it from the file, or bring it back with: {add}"),
+            Barrier::Suspended => format!("{rule} is suspended after a compromise; review it, then use: {confirm}"),
+             Barrier::Revoked => format!("{rule} was removed and its certificates revoked; remove it from the file, or bring it back with: {add}"),
             Barrier::Restored => format!("{rule} may have been withdrawn before a restore; if it is right, confirm it with: {add}"),
             Barrier::Unapproved => format!("{rule} waits until the restore is approved; see: certus cluster status"),
         });
@@ -103,7 +104,9 @@ impl Steps {
             } else {
                 name.replace(' ', "_")
             };
-            self.show("settings", name, before.or_else(|| Some("mixed".to_owned())), Some(after));
+            let [before, after] = [before.unwrap_or_else(|| "mixed".to_owned()), after]
+                .map(|value| Some(if value == "0s" { "never".to_owned() } else { value }));
+            self.show("settings", name, before, after);
         }
         // The default lifetime of operators follows the other lifetimes.
         if patch
@@ -167,8 +170,16 @@ impl Steps {
             };
             options(&rule, &by.cluster)
         };
+        let in_force =
+            records.iter().filter(|record| record.suspended_at.is_none()).map(|record| &record.rule);
+        let retired = provider_keys::retired(&certus_ca::rule_versions(view)?, in_force);
         let mut steps = Vec::new();
         for (name, record) in current.iter().filter(|(name, _)| !wanted.contains_key(**name)) {
+            // Its removal would close the checklist's task, and leave an attacker's workers running.
+            if record.suspended_at.is_some() {
+                self.skipped.push(format!("the join rule {name} is suspended after a compromise, and not in the file; remove it with its nodes: certus admit remove {name} --revoke"));
+                continue;
+            }
             self.show("admit", name, Some(join_rule::differing(&options(&record.rule), &[])), None);
             steps.push((*name, FileStep::RemoveRule((*name).clone())));
         }
@@ -179,20 +190,67 @@ impl Steps {
             {
                 continue;
             }
+            let add = format!("certus admit add {name} --replace --reset …");
             if let Some(barrier) = certus_ca::join_rule_barrier(view, name)? {
-                let add = format!("certus admit add {name} --replace --reset …");
-                self.skip(&format!("the join rule {name}"), barrier, ["certus admit confirm --help", &add]);
+                self.skip(
+                    &format!("the join rule {name}"),
+                    barrier,
+                    ["certus admit confirm --unchanged-since TIME", &add],
+                );
                 continue;
             }
             let (before, after) = (record.map(|record| options(&record.rule)), options(rule));
             let new = join_rule::differing(&after, before.as_deref().unwrap_or_default());
+            if !retired.is_disjoint(&provider_keys::of(rule)) {
+                self.skipped.push(format!("the join rule {name} would accept a key or root again that was taken out; update the file, or set {new} with: {add}"));
+                continue;
+            }
             self.show("admit", name, before.map(|before| join_rule::differing(&before, &after)), Some(new));
+            self.doubt(view, record.map(|record| &record.rule), rule)?;
             steps.push((name, FileStep::SetRule(Box::new(rule.clone()))));
         }
         // A change of the caller's own rule can log her out, which would refuse the steps after it.
         let own = certus_ca::admission(view, by)?.and_then(|admission| admission.rule);
         steps.sort_by_key(|(name, _)| Some(*name) == own.as_ref());
         self.steps.extend(steps.into_iter().map(|(_, step)| step));
+        Ok(())
+    }
+
+    /// Notes how a changed join rule may admit more or fewer than its author expects.
+    fn doubt(
+        &mut self,
+        view: &dyn View,
+        before: Option<&AdmissionRule>,
+        rule: &AdmissionRule,
+    ) -> Result<(), StoreError> {
+        let (name, conditions) = (&rule.name, |rule: &AdmissionRule, claim: &str| {
+            rule.claims.iter().filter(|one| one.claim == claim).count()
+        });
+        if let Some(one) = rule.claims.iter().find(|one| conditions(rule, &one.claim) > 1) {
+            self.notes.push(format!(
+                "join rule {name}: a JWT must have all values of {}; if one is enough, use `claim_any`",
+                one.claim
+            ));
+        }
+        let Some(before) = before else { return Ok(()) };
+        if let Some(one) =
+            before.claims.iter().find(|one| conditions(rule, &one.claim) < conditions(before, &one.claim))
+        {
+            self.shrinks.push(format!("the join rule {name} loses a condition on the claim {}", one.claim));
+        }
+        let [was, is] = [before, rule].map(sorted).map(|rule| (rule.issuer, rule.audience, rule.claims));
+        if was != is {
+            let own = certus_ca::admitted(view)?.into_iter().filter(|(node, admission)| {
+                node.identity.role == Role::Worker && admission.rule.as_ref() == Some(name)
+            });
+            let workers = Vec::from_iter(own.map(|(node, _)| node.identity.id.to_string()));
+            self.notes.extend((!workers.is_empty()).then(|| {
+                format!(
+                    "join rule {name}: its workers renew only if their JWT matches the new rule: {}",
+                    named(&workers)
+                )
+            }));
+        }
         Ok(())
     }
 }

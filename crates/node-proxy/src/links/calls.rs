@@ -81,7 +81,7 @@ impl Calls {
     }
 
     /// Ends the past hours, and adds the `listeners` and the open connections to the current one.
-    pub(super) fn advance(&self, listeners: impl Iterator<Item = Pair>, is_on: bool, now: UnixTime) {
+    pub(crate) fn advance(&self, listeners: impl Iterator<Item = Pair>, is_on: bool, now: UnixTime) {
         let (mut table, hour) = (self.0.lock(), hour_of(now.secs()));
         table.hours = table.hours.split_off(&now.minus(UNSENT_CALLS_KEPT).secs());
         table.hours.range_mut(..hour).for_each(|(_, past)| past.finish());

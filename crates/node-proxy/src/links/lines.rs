@@ -4,13 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use certus_pki::{Diagnostic, Role, UnixTime};
+use certus_pki::{Diagnostic, Role, ServiceName, UnixTime};
 use certus_tls::Admission;
 use serde_json::json;
 use tokio::sync::mpsc;
-
-use crate::spec::ListenerSpec;
-use crate::stream::relay::Transferred;
 
 /// A connection never waits for the disk. Beyond this many waiting lines, its line is only counted.
 const QUEUED_MAX: usize = 8_192;
@@ -24,10 +21,13 @@ pub struct Lines {
 
 /// A connection that has ended.
 pub(crate) struct Ended<'a> {
+    pub(crate) listener: &'a str,
+    pub(crate) service: Option<&'a ServiceName>,
     pub(crate) began_at: UnixTime,
     pub(crate) millis: u128,
     pub(crate) from: SocketAddr,
-    pub(crate) bytes: Transferred,
+    pub(crate) to_service: u64,
+    pub(crate) to_client: u64,
     pub(crate) error: Option<&'a Diagnostic>,
 }
 
@@ -39,11 +39,11 @@ impl Lines {
     }
 
     /// Writes a line if the listener's `access_log` covers this caller.
-    pub(crate) fn write(&self, listener: &ListenerSpec, caller: &Admission, ended: &Ended<'_>) {
+    pub(crate) fn write(&self, access_log: Option<bool>, caller: &Admission, ended: &Ended<'_>) {
         let peer = caller.peer().map(|identity| &identity.peer);
         let is_person =
             || peer.and_then(|peer| peer.identity.as_ref()).is_some_and(|id| id.role == Role::Client);
-        if !listener.access_log.unwrap_or_else(is_person) {
+        if !access_log.unwrap_or_else(is_person) {
             return;
         }
         let lost = self.lost.swap(0, Ordering::Relaxed);
@@ -52,11 +52,11 @@ impl Lines {
             "caller": caller.peer_name(),
             "serial": peer.map(|peer| peer.cert.serial.to_string()),
             "remote": ended.from.to_string(),
-            "listener": listener.name,
-            "service": listener.service.as_ref().map(ToString::to_string),
+            "listener": ended.listener,
+            "service": ended.service.map(ToString::to_string),
             "duration_ms": u64::try_from(ended.millis).unwrap_or(u64::MAX),
-            "bytes_in": ended.bytes.to_service,
-            "bytes_out": ended.bytes.to_client,
+            "bytes_in": ended.to_service,
+            "bytes_out": ended.to_client,
             "end": match ended.error {
                 None => "closed",
                 Some(_) if caller.cut().is_some() => "terminated",
