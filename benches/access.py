@@ -203,7 +203,11 @@ with tempfile.TemporaryDirectory() as work:
         for what, figure in small.items():
             print(f"{what:32} {figure:7.3f} {large[what]:7.3f}")
         for service in ["pay", "api"]:
-            run(f"token create --member-of {service} --uses {WORKERS + 4} --output {service}.token")
+            token = json.loads(run(f"token create --member-of {service} --uses {WORKERS + 4} --json"))[
+                "token"
+            ]
+            Path(f"{service}.token").touch(0o600)
+            Path(f"{service}.token").write_text(token)
         server = socket.create_server(("127.0.0.1", 0), backlog=4096)
         threading.Thread(target=answer, args=[server], daemon=True).start()
         connections(server.getsockname()[1])
