@@ -1,6 +1,7 @@
 //! `certus cluster operators create`: creates a new operator identity through the manager on this machine.
 
 use std::path::Path;
+use std::time::Duration;
 
 use certus_cli::args::Operator;
 use certus_cli::context::Context;
@@ -18,6 +19,10 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::commands::cluster::init::dialable;
+
+/// How often the join is tried while the manager replaces its intermediate CA, and the pause in between.
+const ATTEMPTS_MAX: u32 = 10;
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Serialize)]
 struct Report {
@@ -54,10 +59,19 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
     if !args.force {
         refuse_loss(home, &data_dir, &id).await?;
     }
-    let token = token(&data_dir, &id).await?;
+    let mut attempts = 1..ATTEMPTS_MAX;
+    let (token, key, joined) = loop {
+        let (token, key) = (token(&data_dir, &id).await?, PrivateKey::generate(KeyType::P256)?);
+        match join(&address, &token, Role::Client, &id, &key, &system_clock()).await.map_err(Diagnostic::from)
+        {
+            // After a restore, a worker's journal can distrust the manager's issuer during the join.
+            Err(why) if why.code == error_code::ISSUER_NOT_ACTIVE && attempts.next().is_some() => {
+                tokio::time::sleep(ATTEMPT_PAUSE).await
+            }
+            joined => break (token, key, joined?),
+        }
+    };
     let is_pinned = |root: &Root| token.pin().matches(&root.key_hash());
-    let key = PrivateKey::generate(KeyType::P256)?;
-    let joined = join(&address, &token, Role::Client, &id, &key, &system_clock()).await?;
     let fresh = NewCredentials { key: &key, chain: &joined.chain, bundle: &joined.bundle };
     let cluster = joined.identity.cluster.clone();
     let pinned = joined.bundle.roots().iter().find(|root| is_pinned(root));
