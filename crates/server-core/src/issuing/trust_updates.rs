@@ -79,6 +79,9 @@ impl TrustUpdates {
                 Deltas::UpToDate => return Ok(()),
                 Deltas::Changed(deltas) => deltas,
                 Deltas::TooOld => {
+                    // Before the bundle is built: a node's report that came first would count for no commit.
+                    let epoch = self.state.read(|view| certus_ca::epoch(view));
+                    self.presence.committed(epoch.map_err(MaintenanceError::State)?);
                     let bundle = self.state.scan(|view| certus_ca::bundle_at(view, self.state.now()));
                     let Some(bundle) = bundle.map_err(MaintenanceError::State)? else { return Ok(()) };
                     let cuts = publisher.publish_bundle(Arc::new(bundle));
