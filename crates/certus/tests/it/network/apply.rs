@@ -126,7 +126,7 @@ fn i10_no_file_undoes_a_revocation_or_a_suspension_even_after_a_restore() {
     group.world.line("approve --restored --yes").ok();
     assert_eq!(skipped(&group), 2);
     assert_eq!(
-        (names(&group, "admit list", "name"), names(&group, "workload list", "nodes")),
+        (names(&group, "admit list", "name"), names(&group, "workload list", "on")),
         (json!([]), json!(["web-1"]))
     );
 

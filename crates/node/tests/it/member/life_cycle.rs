@@ -283,8 +283,12 @@ async fn i9_what_a_manager_answers_wrongly_replaces_nothing() {
     manager.push_bundle(&newer(&Authority::new("prod"), 900));
     until("it leaves that manager", || manager.seen(|seen| seen.resumed_from.len()) > watched).await;
     assert_eq!(epoch_of(&node), before);
-    manager.push_bundle(&newer(&authority, 500));
-    until("the next bundle is in force", || epoch_of(&node).revision == 500).await;
+    // A renewal may replace the stream at any time, and this manager repeats nothing by itself.
+    let is_in_force = || {
+        manager.push_bundle(&newer(&authority, 500));
+        epoch_of(&node).revision == 500
+    };
+    until("the next bundle is in force", is_in_force).await;
     assert!(before.revision < 500);
     ping(&mut lives).await.unwrap();
     drop(lives);
