@@ -43,7 +43,10 @@ async fn events_after(cluster: &Cluster, number: Option<u64>) -> (Vec<String>, O
     let request = v1::ListAuditRequest { after_number: number, limit: 500, ..Default::default() };
     let listed = cluster.operator().api().cluster(async |mut c| c.list_audit(request).await).await.unwrap();
     let last = listed.entries.last().map(|entry| entry.number).or(number);
-    (listed.entries.into_iter().map(|entry| entry.event).collect(), last)
+    // The manager shares the key of its first issuer for services in the background, whatever clients do.
+    let events =
+        listed.entries.into_iter().map(|entry| entry.event).filter(|event| event != "issuer_key_shared");
+    (events.collect(), last)
 }
 
 /// The type of a refusal, without its prefix.

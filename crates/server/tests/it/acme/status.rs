@@ -193,8 +193,5 @@ async fn i6_refused_requests_of_acme_clients_leave_no_record() {
     assert_eq!(refusal(http.account(&revoked).await), "unauthorized");
     assert_eq!(refusal(account.revoke(&revocation).await), "alreadyRevoked");
     account.update_contacts(&["mailto:ops@example.org"]).await.unwrap();
-    let (mut events, _) = events_after(&cluster, before).await;
-    // The manager does that in the background, after the first token.
-    events.retain(|event| event != "issuer_key_shared");
-    assert_eq!(events, [""; 0]);
+    assert_eq!(events_after(&cluster, before).await.0, [""; 0]);
 }
