@@ -290,6 +290,7 @@ fn join_rule(number: usize) -> Result<AdmissionRule, Failure> {
         grant: Grant::None,
         id: Some(format!("r{number}-{{sub}}")),
         names: Vec::new(),
+        groups: Vec::new(),
         lifetime: None,
     })
 }

@@ -16,7 +16,7 @@ fuzz_target!(|text: &str| {
         assert_eq!(claims.values(&name), values, "{name}");
     }
     let _ = claims.values(userinfo);
-    let _ = certus_ca::claims_shown(&claims, true);
+    let _ = certus_ca::addresses_in(&claims);
     if let Some(more) = claims.clone().with_userinfo(userinfo.as_bytes()) {
         for name in ["iss", "sub", "aud", "azp"] {
             assert_eq!(more.values(name), claims.values(name), "{name}");

@@ -180,6 +180,10 @@ impl Command {
             | Command::UndoRootRotation { .. } => Some(Feature::RootRotation),
             Command::AdoptCa(_) | Command::DistrustAdoptedCa { .. } => Some(Feature::AdoptedCa),
             Command::AdoptIssuer { .. } => Some(Feature::AdoptedLists),
+            Command::CreateToken(create) if create.is_for_client_without_grant() => {
+                Some(Feature::SafeDefaults)
+            }
+            Command::SetGrant { grant: Grant::None, .. } => Some(Feature::SafeDefaults),
             Command::SetPolicy { .. } | Command::SetGrant { .. } => Some(Feature::ClusterPolicy),
             Command::SetPublicUrl { .. } => Some(Feature::PublicUrl),
             Command::Amend { .. } => Some(Feature::SafeDefaults),

@@ -31,9 +31,8 @@ pub use certus_subjects::audit::{
     AuditRecord, Event, LifeCycleEvent, ServiceEvent, after_audit_record, audit_end, audit_hash, list_audit,
 };
 pub use certus_subjects::blocks::{
-    Absence, AddressClaims, Block, BlockTarget, NameSource, addresses, block, blocks_on, claims_with_address,
-    clients_with_address, has_lost_id, last_absence, last_shown, list_blocks, name_source, name_sources,
-    required_claims, rule_without_complete_logins, unmatched_addresses,
+    Absence, AddressClaims, Block, BlockTarget, address_claims, addresses, block, blocks_on,
+    clients_with_address, has_lost_id, infers, last_shown, list_blocks, unmatched_addresses,
 };
 pub use certus_subjects::checklist::{Task, ends_urls, open_tasks};
 pub use certus_subjects::cluster::{
@@ -69,10 +68,10 @@ pub use certus_subjects::roots::{
     untrusted_adopted_issuers, valid_signatures,
 };
 pub use certus_subjects::rules::{
-    Admission, AdmissionRule, Candidate, Condition, Difference, Granted, Login, LoginClient, NoRule, Reach,
-    RuleIssuer, RuleRecord, RuleRequest, TokenSubject, Verdict, Wish, addresses_by_claim, addresses_in,
-    admission, admission_rule, admission_rules, admitted, check_reach, check_rule, choose,
-    claims_of_addresses, claims_shown, is_address, is_transient, is_transient_node, match_rule, plan_by_rule,
+    Admission, AdmissionRule, Candidate, Condition, Difference, Granted, GroupMapping, Login, LoginClient,
+    NoRule, Reach, RuleIssuer, RuleRecord, RuleRequest, TokenSubject, Verdict, Wish, addresses_by_claim,
+    addresses_in, admission, admission_rule, admission_rules, admitted, check_reach, check_rule, choose,
+    id_for_address, is_address, is_transient, is_transient_node, match_rule, missing_claims, plan_by_rule,
 };
 pub use certus_subjects::settings::{
     Policy, Setting, Settings, Webhook, bare_id_certs, check_settings, has_mixed_subjects, node_subject,

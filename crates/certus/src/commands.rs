@@ -57,7 +57,7 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Diagnostic
         if let Some((hint, ca_args)) = diagnostic.hint.as_mut().zip(ca_args) {
             *hint = certus_cli::files::ca_dir::with_ca_option(hint, &ca_args);
         }
-        diagnostic
+        context.for_this_user(diagnostic)
     })?;
     context.remember_managers().await;
     Ok(exit)
@@ -83,6 +83,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
             cluster::connections::run(context, options).await
         }
         Command::Login(login) => login::run(context, login).await,
+        Command::Connect(connect) => login::connect::run(context, connect).await,
         Command::Approve(approve) => approve::run(context, approve).await,
         Command::Cluster(ClusterCommand::Operators(operators)) => {
             cluster::operators::run(context, operators).await
@@ -228,7 +229,8 @@ fn log_profile(command: &Command) -> ProgramKind {
         _ if runs_manager(command) => ProgramKind::Daemon,
         Command::Worker(_) | Command::Agent(_) => ProgramKind::Daemon,
         Command::Ca(CaCommand::InitContainer(init)) if init.keep => ProgramKind::Daemon,
-        Command::Dev(dev) if dev.tour => ProgramKind::Tour,
+        Command::Dev(dev) if dev.tour => ProgramKind::Quiet,
+        Command::Connect(_) => ProgramKind::Quiet,
         _ => ProgramKind::Command,
     }
 }

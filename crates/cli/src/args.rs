@@ -45,7 +45,7 @@ pub use cert::offline::{
 };
 pub use cert::renew::Renew;
 pub use cert::{CertCommand, Info, List, Revoke, Rotate, Selection, SortOrder};
-pub use cluster::access::{AccessCommand, AccessLog, Apply};
+pub use cluster::access::{AccessCommand, AccessLog, Apply, GrantAccess, RevokeAccess};
 pub use cluster::backup::{Backup, Recover, Restore};
 pub use cluster::operators::{Operators, OperatorsCommand, SetPolicy};
 pub use cluster::{
@@ -62,7 +62,7 @@ pub use doctor::{Doctor, Explanation};
 pub use jwt::{JwtCommand, JwtCreate, JwtKeysArgs, JwtVerify};
 pub use key::{ChangePassphrase, KeyCommand, KeyInspect, KeyNew};
 pub use kubernetes::{KubernetesCommand, KubernetesInject, KubernetesManager, KubernetesPublish};
-pub use login::{Approve, Login};
+pub use login::{Approve, Connect, Destination, LocalEnd, Login, transport_named};
 pub use manager::{AllowReads, Join, ManagerCommand, Remove};
 pub use node::deliver::Deliver;
 pub use node::service::ServiceCommand;
@@ -169,6 +169,8 @@ pub enum Command {
     Agent(AgentCommand),
     /// Get an operator's identity for a cluster: by approval, join token or single sign-on
     Login(Login),
+    /// Reach a service with your login, from a local port or from standard input
+    Connect(Connect),
     /// List pending requests to join or log in, and approve or refuse them
     Approve(Approve),
     /// Create, list and revoke join tokens, and EAB credentials for ACME clients
@@ -180,7 +182,7 @@ pub enum Command {
     /// Make the cluster's access rules, join rules, workloads and settings match a file
     #[command(arg_required_else_help = true)]
     Apply(Apply),
-    /// Show who may call which service and who did, and suggest rules
+    /// Show who may call which service and who did; grant temporary access
     #[command(subcommand, arg_required_else_help = true)]
     Access(AccessCommand),
     /// Allow, forbid and list the workloads that get SPIFFE certificates from workers

@@ -3,12 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use certus_client::files::Stored;
 use certus_client::home::Home;
 use certus_client::operator::ManagerClient;
+use certus_client::readmission::readmission_hint;
 use certus_login::Session;
 use certus_pki::diagnostic::in_shell;
 use certus_pki::token::Pin;
-use certus_pki::{Diagnostic, EndpointUrl, Explain, Sha256, error_code};
+use certus_pki::{Diagnostic, EndpointUrl, Explain, GroupName, Sha256, SpiffeId, error_code};
 
 use crate::args::{CaSelection, GlobalOptions};
 use crate::join_token;
@@ -121,6 +123,34 @@ impl Context {
             command: self.next_command("login"),
             show: Box::new(move |progress| login::show(terminal, progress)),
         })
+    }
+
+    /// Returns true if this user has logged in with single sign-on.
+    pub fn has_sso(&self, identity: &SpiffeId) -> bool {
+        self.home()
+            .ok()
+            .and_then(|home| home.rule_login(identity))
+            .is_some_and(|login| login.source.is_none())
+    }
+
+    /// Replaces the general hint for a refused operator, if this user has single sign-on or a group.
+    pub fn for_this_user(&self, why: Diagnostic) -> Diagnostic {
+        let stored = self.home().and_then(Home::require_identity).ok();
+        let is_general = |stored: &Stored| {
+            why.hint.as_ref().is_some_and(|hint| hint.contains(&readmission_hint(&stored.identity)))
+        };
+        let Some(Stored { identity, leaf, .. }) = stored.filter(is_general) else { return why };
+        let login = self.next_command("login");
+        let groups = Vec::from_iter(GroupName::all_in(&leaf.sans).map(|group| group.to_string()));
+        if self.has_sso(&identity) {
+            why.hint(format!("log in again: {login}"))
+        } else if !groups.is_empty() {
+            why.hint(format!(
+                "ask an admin for a join token from `certus token create --id {} --replace --group {}`, and run: {login} --token-file FILE --force",
+                identity.id, groups.join(",")))
+        } else {
+            why
+        }
     }
 
     /// Runs after a successful command: saves the managers' current addresses, so that a later command still

@@ -96,6 +96,11 @@ impl ManagerClient {
         Ok(ManagerClient { api, cluster, credentials })
     }
 
+    /// Returns this user's identity and trust bundle, as they were stored when this client was made.
+    pub fn snapshot(&self) -> Arc<certus_tls::Snapshot> {
+        self.credentials.current()
+    }
+
     /// Returns the root that signed when this user last used the cluster.
     pub fn known_root(&self) -> Option<Sha256> {
         self.credentials.current().bundle().roots().first().map(Root::key_hash)

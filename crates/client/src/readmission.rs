@@ -20,7 +20,7 @@ pub fn readmission_hint(node: &SpiffeId) -> String {
         ),
         Role::Client => format!(
             "certus login, and an operator approves it (after a revocation: certus login --force, with a new \
-             --id); or certus cluster operators create --id {id}, on a manager's machine. With single sign-on: certus login --sso"
+             --id); or, as an admin, certus cluster operators create --id {id} on a manager's machine. With single sign-on: certus login --sso"
         ),
     }
 }

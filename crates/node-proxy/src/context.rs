@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::credentials::credential_store::CredentialStore;
+use crate::credentials::credential_store::{CredentialSpec, CredentialStore};
 use crate::credentials::stale_gate::StaleGate;
 use crate::directory::Directory;
 use crate::error::ProxyError;
@@ -210,4 +210,13 @@ pub(crate) fn node_stops() -> Diagnostic {
 /// Describes why a protocol failed: by the refusal or cut of the TLS connection below it, if there is one.
 pub(crate) fn root_cause<E: std::error::Error + Explain + 'static>(error: &E) -> Diagnostic {
     explain_source(error).unwrap_or_else(|| error.explain())
+}
+
+pub(crate) async fn credentials_for(
+    context: &ProxyContext,
+    name: &str,
+    wanted_credentials: &CredentialSpec,
+) -> Result<Credentials, ProxyError> {
+    let credentials = context.wallet.credentials(wanted_credentials).await;
+    credentials.map_err(|why| ProxyError::Material { name: name.to_owned(), why })
 }

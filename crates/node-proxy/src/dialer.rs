@@ -2,7 +2,9 @@
 
 mod bearer;
 pub(crate) mod dial;
+pub(crate) mod open;
 pub(crate) mod outbound;
+pub mod single;
 
 mod choice;
 pub(crate) mod entries;

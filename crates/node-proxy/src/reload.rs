@@ -6,8 +6,10 @@ use std::time::Duration;
 use certus_runtime::boxed;
 use certus_runtime::clock::duration;
 
+use crate::context::credentials_for;
 use crate::credentials::credential_store::CredentialSpec;
 use crate::credentials::matching::{Match, best_match};
+use crate::dialer::open::new_outbound;
 use crate::dialer::outbound::Outbound;
 use crate::dialer::unix_socket::set_access;
 use crate::error::ProxyError;
@@ -16,8 +18,7 @@ use crate::replaceable::Replaceable;
 use crate::running::{Proxy, Running};
 use crate::spec::{ListenerSpec, PeerSpec};
 use crate::start::{
-    BoundListener, BoundPeer, Ipv4Ports, bind_listener, bind_peer, credentials_for, new_inbound,
-    new_outbound, wanted_credentials,
+    BoundListener, BoundPeer, Ipv4Ports, bind_listener, bind_peer, new_inbound, wanted_credentials,
 };
 
 /// How long a reload waits for an address to become free. An accept loop ends at once; a QUIC port becomes

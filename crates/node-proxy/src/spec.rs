@@ -488,7 +488,8 @@ impl PeerSpec {
         PeerSpec { follows_transport: true, balance: Balance::LeastConnections, ..peer }
     }
 
-    fn to(name: String, id: PeerId, transport: Transport, address: String, listen: String) -> PeerSpec {
+    #[doc(hidden)]
+    pub fn to(name: String, id: PeerId, transport: Transport, address: String, listen: String) -> PeerSpec {
         PeerSpec {
             name,
             id,

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use certus_runtime::boxed;
 use certus_runtime::net::listen::sockets::Open;
 use certus_runtime::net::listen::{ConnectionLimit, TcpListeners, Wildcard};
-use certus_tls::Credentials;
 use futures_util::future::join_all;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
 use crate::accept::{AcceptLoop, ConnectionHandler};
-use crate::context::{Current, ProxyContext};
+use crate::context::{Current, ProxyContext, credentials_for};
 use crate::credentials::credential_store::CredentialSpec;
+use crate::dialer::open::new_outbound;
 use crate::dialer::outbound::Outbound;
 use crate::dialer::unix_socket;
 use crate::error::ProxyError;
@@ -131,21 +131,6 @@ pub(crate) async fn new_inbound(context: &ProxyContext, spec: ListenerSpec) -> R
     };
     let check = check.transpose().map_err(|why| ProxyError::Material { name: spec.name.clone(), why })?;
     Ok(Inbound::new(spec, credentials, check, context.clone()))
-}
-
-pub(crate) async fn new_outbound(context: &ProxyContext, spec: PeerSpec) -> Result<Outbound, ProxyError> {
-    validate::check_peer(&spec)?;
-    let credentials = credentials_for(context, &spec.name, &CredentialSpec::by_peer(&spec)).await?;
-    Ok(Outbound::new(spec, &credentials, context.clone()))
-}
-
-pub(crate) async fn credentials_for(
-    context: &ProxyContext,
-    name: &str,
-    wanted_credentials: &CredentialSpec,
-) -> Result<Credentials, ProxyError> {
-    let credentials = context.wallet.credentials(wanted_credentials).await;
-    credentials.map_err(|why| ProxyError::Material { name: name.to_owned(), why })
 }
 
 /// Returns the specifications of the credentials that these listeners and peers use.

@@ -7,6 +7,8 @@
 pub use certus_node_proxy::context::ProxyContext;
 pub use certus_node_proxy::credentials::credential_store::CredentialStore;
 pub use certus_node_proxy::credentials::crls::check_crl;
+#[doc(hidden)]
+pub use certus_node_proxy::dialer::single::SingleUse;
 pub use certus_node_proxy::dialer::unix_socket::check_socket;
 pub use certus_node_proxy::error::ProxyError;
 pub use certus_node_proxy::plaintext_clients::{PlaintextClient, PlaintextClients, PlaintextStatus};

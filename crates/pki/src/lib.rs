@@ -78,7 +78,7 @@ pub use names::alt_name::{AltName, Names, San};
 pub use names::host_port::HostPort;
 pub use names::name::{ClusterName, Grant, IdPattern, NodeId, Role, SpiffeId};
 pub use names::node_subject::NodeSubject;
-pub use names::service::{ServiceName, ServiceNameError};
+pub use names::service::{GroupName, LabelError, ServiceName};
 pub use names::subject::Subject;
 pub use requests::csr::Csr;
 pub use requests::csr_policy::{Claims, NamePattern, NamePolicy, Request};

@@ -1,4 +1,4 @@
-//! The base of a manager: its replicated state, its keys, and the signing of certificates.
+//! The base of a manager: its replicated state, its access log, its keys, and the signing of certificates.
 //!
 //! It serves no request. `certus-server` has the API and the daemon, and `certus-server-public` the port for applications.
 #![expect(
@@ -6,6 +6,7 @@
     reason = "a public item is one that another crate of Certus uses; many names need no comment"
 )]
 
+pub mod access_log;
 pub mod issuing;
 pub mod keys;
 pub mod metrics;

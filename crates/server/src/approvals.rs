@@ -230,6 +230,7 @@ pub(crate) async fn approve(
         true => LifeCycleCommand::Readmit(create).into(),
         false => Command::CreateToken(create),
     };
+    certus_server_core::state::features::use_feature_of(&context.managers, &command).await?;
     match context.state.propose(&command).await {
         Ok(Reply::TokenCreated { expires_at, .. }) => {
             info!(node = %identity, %by, address = found.address, "an operator approved a request");

@@ -68,7 +68,7 @@ pub(crate) struct ManagerContext {
     pub(crate) older_data: OlderData,
     pub(crate) presence: Arc<Presence>,
     pub(crate) reports: Reports,
-    pub(crate) access_log: crate::access_log::AccessLog,
+    pub(crate) access_log: certus_server_core::access_log::AccessLog,
     pub(crate) directory: Arc<Directory>,
     pub(crate) fan_out: FanOut,
     /// Paces the handshakes of the API, and the calls of nodes.

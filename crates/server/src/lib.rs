@@ -10,7 +10,6 @@ mod life_cycle;
 mod manager;
 
 // The calls of nodes, operators and other managers.
-mod access_log;
 mod admin_socket;
 mod admit;
 pub mod api;
@@ -32,7 +31,7 @@ mod webhook;
 // The base of all other modules: the secrets on disk, and the replicated state.
 
 pub use backup::BackupError;
-pub use certus_ca::{AdmissionRule, AdoptedCert, Login, Reach, TokenName};
+pub use certus_ca::{AdmissionRule, AdoptedCert, Reach, TokenName};
 pub use certus_server_core::issuing::admission::service_accounts::{
     AdmittedAccount, AdmittedAccountError, ServiceAccountOptions,
 };

@@ -1,5 +1,11 @@
 //! Access rules: who may call each service. Workers enforce them.
 
+mod grants;
+mod records;
+
+pub use grants::*;
+pub use records::*;
+
 use certus_pki::{AccessChange, AccessRule, AccessRules, Epoch, ServiceName, SpiffeId, UnixTime};
 
 use crate::apps::RuleId;
@@ -14,7 +20,7 @@ use crate::{cluster, journal};
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x7b, events(at))]
 pub struct Applied {
-    /// The epoch that it made, which is the version of all rules.
+    /// The epoch that it made.
     pub epoch: Epoch,
     pub at: UnixTime,
     pub by: SpiffeId,
@@ -32,6 +38,10 @@ rows! {
     APPLIED: Applied = "applied";
     /// By the name of the service.
     ACCESS[String]: ServiceAccess = "access/";
+    /// By the name of the service.
+    GRANTS[String]: ServiceGrants = "access grants/";
+    /// The epoch of the last change of any grant.
+    GRANTS_CHANGED: Epoch = "access grants changed";
     /// The last `apply` that has removed a workload rule. Another `apply` may add such a rule again.
     DROPPED_WORKLOADS[RuleId]: Applied = "dropped workload/";
 }
@@ -48,9 +58,24 @@ pub fn last_applied(view: &dyn View) -> Result<Option<Applied>, StoreError> {
     APPLIED.get(view)
 }
 
-/// Returns the version of the rules.
-pub fn version(view: &dyn View) -> Result<Epoch, StoreError> {
+/// Returns the version of the file's rules.
+pub fn file_version(view: &dyn View) -> Result<Epoch, StoreError> {
     Ok(last_applied(view)?.map(|applied| applied.epoch).unwrap_or_default())
+}
+
+/// Returns the version of the rules and the grants; the default if there has never been any.
+pub fn version(view: &dyn View) -> Result<Epoch, StoreError> {
+    Ok(file_version(view)?.max(GRANTS_CHANGED.get(view)?.unwrap_or_default()))
+}
+
+/// Returns the rules and the grants that the listeners of `services` enforce.
+pub fn enforced(view: &dyn View, services: &[ServiceName]) -> Result<AccessRules, StoreError> {
+    let rules = rules_of(view, services)?;
+    let mut all = Vec::from_iter(rules.iter().map(|(service, rule)| (service.clone(), rule.clone())));
+    for service in services {
+        all.extend(grants_of(view, service)?.iter().map(|grant| (service.clone(), grant.rule())));
+    }
+    Ok(all.into_iter().collect())
 }
 
 /// Returns true from a restore or a recovery until the next `apply`. Workers may have newer rules then, and get none.
@@ -78,6 +103,10 @@ fn collected(rows: Vec<ServiceAccess>) -> AccessRules {
 /// Changes the rules. Each service has one change at most.
 pub fn apply(change_set: &mut ChangeSet<'_>, changes: &[AccessChange], by: &SpiffeId) -> Result<(), Abort> {
     let view = change_set.view;
+    // A restore may have lost the end of a grant, and no file says which ones hold.
+    if is_withheld(view)? {
+        end_grants(change_set, |_| true)?;
+    }
     for change in changes {
         let row = ACCESS.at(change.service.as_str());
         let mut rules = row.get(view)?.map(|stored| stored.rules).unwrap_or_default();

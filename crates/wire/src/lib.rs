@@ -191,6 +191,8 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/Plan",
     "/certus.v1.Cluster/Apply",
     "/certus.v1.Cluster/ListCalls",
+    "/certus.v1.Cluster/GrantAccess",
+    "/certus.v1.Cluster/ListTargets",
     "/certus.v1.Quorum/Replicate",
     "/certus.v1.Quorum/Snapshot",
     "/certus.v1.Quorum/Propose",

@@ -3374,15 +3374,15 @@ pub struct AdmissionRule {
     /// As in Provider; also in requests.
     #[prost(string, repeated, tag = "16")]
     pub redirects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// True if an admin states that its logins get every user name; also in requests.
-    #[prost(bool, tag = "17")]
-    pub has_all_user_names: bool,
-    /// The claims that blocks require, and that its logins cannot prove absent.
+    /// Also in requests.
+    #[prost(message, repeated, tag = "18")]
+    pub groups: ::prost::alloc::vec::Vec<GroupMapping>,
+    /// Also in requests: `email`, `preferred_username` and `upn`, or `none`. Empty for the default.
+    #[prost(string, repeated, tag = "19")]
+    pub address_claims: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The claims with a person's address that each login must have.
     #[prost(string, repeated, tag = "24")]
     pub needed_claims: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The client and scopes that get those.
-    #[prost(string, tag = "25")]
-    pub needed_because: ::prost::alloc::string::String,
     /// Grows with each change. In a request to replace a rule: the only version that it may replace; zero for any.
     #[prost(uint64, tag = "26")]
     pub version: u64,
@@ -3520,9 +3520,6 @@ pub struct SetBlock {
     pub reason: u32,
     #[prost(string, tag = "3")]
     pub message: ::prost::alloc::string::String,
-    /// For an address, the claims that no login may withhold: `email`, `preferred_username`, `upn` or `all`. Empty for the default.
-    #[prost(string, repeated, tag = "4")]
-    pub claims: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Block {
@@ -3543,9 +3540,6 @@ pub struct Block {
     /// True for an address that no token has had.
     #[prost(bool, tag = "7")]
     pub unmatched: bool,
-    /// For an address, the claims that no login may withhold.
-    #[prost(string, repeated, tag = "8")]
-    pub claims: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BlockList {
@@ -4153,7 +4147,7 @@ pub struct AccessRule {
 pub struct AccessRules {
     #[prost(message, repeated, tag = "1")]
     pub rules: ::prost::alloc::vec::Vec<AccessRule>,
-    /// The epoch of the last `apply`. Before the first one, a worker gets the current epoch.
+    /// The epoch of the last `apply` or change of a grant. Before the first one, a worker gets the current epoch.
     #[prost(message, optional, tag = "2")]
     pub version: ::core::option::Option<Epoch>,
 }
@@ -4184,6 +4178,9 @@ pub struct AccessList {
     /// The limits of this answer, such as workers that do not report.
     #[prost(string, repeated, tag = "5")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The grants that have not ended.
+    #[prost(message, repeated, tag = "6")]
+    pub grants: ::prost::alloc::vec::Vec<AccessGrant>,
 }
 /// A part of a cluster's file that fits into a request.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4293,6 +4290,11 @@ pub struct ListenerUse {
     pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "6")]
     pub callers: ::prost::alloc::vec::Vec<CallerUse>,
+    /// Where a listener without a service listens, and its transport. Empty if it does not use the cluster's certificates.
+    #[prost(string, tag = "7")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub transport: ::prost::alloc::string::String,
 }
 /// One caller of the last day.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4340,7 +4342,7 @@ pub struct CallSum {
     /// Empty in the sum that only states that the listener has existed.
     #[prost(string, tag = "3")]
     pub caller: ::prost::alloc::string::String,
-    /// The services in the caller's certificate, separated by spaces.
+    /// The services in the caller's certificate, or its groups as `group:NAME`, separated by spaces.
     #[prost(string, tag = "4")]
     pub member_of: ::prost::alloc::string::String,
     /// The new connections and streams. Zero if the caller has only kept one open.
@@ -4368,6 +4370,9 @@ pub struct ListCallsRequest {
     /// True for one row for each hour, false for the sums of the page.
     #[prost(bool, tag = "6")]
     pub hourly: bool,
+    /// Further names of `caller`. For an e-mail address, the manager adds the identities of that person.
+    #[prost(string, repeated, tag = "7")]
+    pub aliases: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CallList {
@@ -4425,6 +4430,92 @@ pub struct CallHourList {
     /// `before` of the next request, if more hours differ.
     #[prost(int64, optional, tag = "2")]
     pub next: ::core::option::Option<i64>,
+}
+/// A group, and the claim that gives it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupMapping {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub claim: ::prost::alloc::string::String,
+    /// May end in `*`.
+    #[prost(string, tag = "3")]
+    pub value: ::prost::alloc::string::String,
+}
+/// Temporary access to a service.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccessGrant {
+    #[prost(message, optional, tag = "1")]
+    pub rule: ::core::option::Option<AccessRule>,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub by: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GrantAccessRequest {
+    /// An id, ROLE/ID, an e-mail address, or a condition as in `allow`.
+    #[prost(string, tag = "1")]
+    pub from: ::prost::alloc::string::String,
+    /// The name of a service. To end grants, it may be empty for all services.
+    #[prost(string, tag = "2")]
+    pub to: ::prost::alloc::string::String,
+    /// Missing to end grants.
+    #[prost(uint32, optional, tag = "3")]
+    pub lifetime_secs: ::core::option::Option<u32>,
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GrantAccessReply {
+    #[prost(message, optional, tag = "1")]
+    pub epoch: ::core::option::Option<Epoch>,
+    /// The new grant, or those that were ended.
+    #[prost(message, repeated, tag = "2")]
+    pub grants: ::prost::alloc::vec::Vec<AccessGrant>,
+    /// The ways in which the change may do less than it seems to.
+    #[prost(string, repeated, tag = "3")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTargetsRequest {
+    /// The name of a service, or HOST:PORT. Empty for all targets that admit the caller.
+    #[prost(string, tag = "1")]
+    pub to: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TargetList {
+    /// Empty if the managers know nothing of the named target.
+    #[prost(message, repeated, tag = "1")]
+    pub targets: ::prost::alloc::vec::Vec<Target>,
+}
+/// A service, or a listener without one.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Target {
+    /// The name of the service, or HOST:PORT.
+    #[prost(string, tag = "1")]
+    pub to: ::prost::alloc::string::String,
+    /// True if the caller is certainly not admitted.
+    #[prost(bool, tag = "2")]
+    pub is_refused: bool,
+    /// The groups by which the caller is admitted, as `group:NAME`; empty for another kind of rule.
+    #[prost(string, tag = "3")]
+    pub group: ::prost::alloc::string::String,
+    /// When the caller's access ends, or has ended.
+    #[prost(int64, optional, tag = "4")]
+    pub until: ::core::option::Option<i64>,
+    /// If the caller is refused: the groups that it lacks, and that the rules name.
+    #[prost(string, repeated, tag = "5")]
+    pub lacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if the cluster's rules decide, so that a grant has an effect.
+    #[prost(bool, tag = "6")]
+    pub follows_rules: bool,
+    /// The transport of a listener without a service.
+    #[prost(string, tag = "7")]
+    pub transport: ::prost::alloc::string::String,
+    /// The replicas of a service, unless the caller is refused.
+    #[prost(message, repeated, tag = "8")]
+    pub replicas: ::prost::alloc::vec::Vec<Replica>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -5229,6 +5320,20 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::CallList> {
             self.0.unary("/certus.v1.Cluster/ListCalls", request.into_request())
         }
+        /// Grants temporary access to a service, or ends grants.
+        pub fn grant_access(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GrantAccessRequest>,
+        ) -> rpc::Reply<'_, super::GrantAccessReply> {
+            self.0.unary("/certus.v1.Cluster/GrantAccess", request.into_request())
+        }
+        /// What the caller may connect to.
+        pub fn list_targets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTargetsRequest>,
+        ) -> rpc::Reply<'_, super::TargetList> {
+            self.0.unary("/certus.v1.Cluster/ListTargets", request.into_request())
+        }
     }
 }
 pub mod cluster_server {
@@ -5499,6 +5604,16 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::ListCallsRequest>,
         ) -> Result<tonic::Response<super::CallList>, tonic::Status>;
+        /// Grants temporary access to a service, or ends grants.
+        async fn grant_access(
+            &self,
+            request: tonic::Request<super::GrantAccessRequest>,
+        ) -> Result<tonic::Response<super::GrantAccessReply>, tonic::Status>;
+        /// What the caller may connect to.
+        async fn list_targets(
+            &self,
+            request: tonic::Request<super::ListTargetsRequest>,
+        ) -> Result<tonic::Response<super::TargetList>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct ClusterServer {
@@ -5756,6 +5871,12 @@ pub mod cluster_server {
                 }
                 "/certus.v1.Cluster/ListCalls" => {
                     call.unary(service, |service, request| service.list_calls(request))
+                }
+                "/certus.v1.Cluster/GrantAccess" => {
+                    call.unary(service, |service, request| service.grant_access(request))
+                }
+                "/certus.v1.Cluster/ListTargets" => {
+                    call.unary(service, |service, request| service.list_targets(request))
                 }
                 _ => call.unimplemented(),
             }

@@ -3,9 +3,10 @@
 mod requirements;
 
 use certus_pki::{
-    CertId, Grant, IssuerRef, KeyType, Lifetime, NodeId, Reason, Revocation, San, Sha256, SpiffeId, TokenId,
-    UnixTime,
+    Allow, CertId, Grant, IssuerRef, KeyType, Lifetime, NodeId, Reason, Revocation, San, ServiceName, Sha256,
+    SpiffeId, TokenId, UnixTime,
 };
+use certus_subjects::access::NewGrant;
 use certus_subjects::apps::AccountId;
 use certus_subjects::archive::ArchiveStep;
 use certus_subjects::blocks::{Absence, AddressClaims, BlockTarget, NameSource};
@@ -220,7 +221,7 @@ pub enum LifeCycleCommand {
         message: String,
         by: SpiffeId,
     } = 80,
-    /// Blocks an e-mail address like `Block`, in the claims that the operator names.
+    /// Blocks an e-mail address like `Block`, in the claims that the operator names. Only 0.1.0 proposes it.
     BlockAddress {
         address: String,
         /// The claims that every login must present.
@@ -232,13 +233,13 @@ pub enum LifeCycleCommand {
     } = 85,
     /// Removes a block.
     Unblock { target: BlockTarget, by: SpiffeId } = 81,
-    /// Records the claims in which an OIDC client has received user names. By a manager.
+    /// Records the claims in which an OIDC client has received user names. Only 0.1.0 proposes it.
     RecordNameSource {
         /// The client and the claims.
         source: NameSource,
         by: SpiffeId,
     } = 87,
-    /// Records the e-mail addresses in a person's login, before a join rule accepts the login. By a manager.
+    /// Records the claims of a person's login, before a join rule accepts it. By a manager, until the feature `safe-defaults`.
     RecordLogin {
         subject: TokenSubject,
         /// The claims that the login has not withheld.
@@ -338,6 +339,10 @@ pub enum LifeCycleCommand {
         steps: Vec<super::file_step::FileStep>,
         by: SpiffeId,
     } = 125,
+    /// Grants temporary access to a service. By an admin.
+    GrantAccess { grant: NewGrant, by: SpiffeId } = 126,
+    /// Ends the grants for these callers: to one service, or to all. By an admin.
+    RevokeAccess { from: Allow, to: Option<ServiceName>, by: SpiffeId } = 127,
     /// Takes a step of the archive. By a manager.
     Archive { step: ArchiveStep, by: SpiffeId } = 123,
     /// Marks a task of the checklist as done. By an admin.

@@ -57,7 +57,7 @@ pub enum Barrier {
 /// # Errors
 /// A [`StoreError`] if the store is damaged.
 pub fn file_version(view: &dyn View) -> Result<Sha256, StoreError> {
-    let access = access::version(view)?;
+    let access = access::file_version(view)?;
     let mut text = format!("{} {}\n", access.generation, access.revision);
     for one in admission_rules(view)? {
         text += &format!("admit {} {}\n", one.version, one.suspended_at.is_some());

@@ -10,7 +10,7 @@ use certus_subjects::roots::{self, ROOT_PLACES};
 use certus_subjects::store::{StoreError, View};
 use certus_subjects::suspensions::Suspendable;
 use certus_subjects::tokens::{self, readmit};
-use certus_subjects::{archive, checklist, issuers, rules, settings};
+use certus_subjects::{access, archive, checklist, issuers, rules, settings};
 
 use super::feature;
 use crate::command::life_cycle::LifeCycleCommand;
@@ -38,6 +38,14 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         }
         LifeCycleCommand::ConfirmRenewal { node, cert, .. } => {
             return confirm_renewal(change_set, node, cert, by);
+        }
+        LifeCycleCommand::GrantAccess { grant, .. } => {
+            access::grant(change_set, grant, by)?;
+            return Ok(Reply::Done { revision: change_set.next_epoch().revision });
+        }
+        LifeCycleCommand::RevokeAccess { from, to, .. } => {
+            access::revoke(change_set, from, to.as_ref(), by)?;
+            return Ok(Reply::Done { revision: change_set.next_epoch().revision });
         }
         LifeCycleCommand::Archive { step, .. } => return archive::step(change_set, *step, by),
         LifeCycleCommand::ConfirmKeyDeletion { root, .. } => roots::note_key_deletion(change_set, root, by)?,
@@ -199,6 +207,11 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::Apply { access, .. } => {
             LifeCycleEvent::FileApplied { services: access.map_or(0, |access| access.len() as u64) }
         }
+        Command::GrantAccess { grant, by } => {
+            let now = certus_subjects::cluster::cluster_state(view)?.map(|cluster| cluster.last_at);
+            LifeCycleEvent::AccessGranted(grant.starting(now.unwrap_or_default(), &by))
+        }
+        Command::RevokeAccess { from, to, .. } => LifeCycleEvent::AccessRevoked { to, from },
         Command::RetireIssuer { issuer, .. } => LifeCycleEvent::IssuerEnded { issuer, distrusted: false },
         Command::DisownIssuer { issuer, .. } | Command::DistrustIssuer { issuer, .. } => {
             LifeCycleEvent::IssuerEnded { issuer, distrusted: true }

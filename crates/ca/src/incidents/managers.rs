@@ -170,13 +170,16 @@ fn contain_compromise(
         issuer.is_shared || issuer.manager.as_ref().map_or(has_numbers, |owner| owner == node)
     })?;
     let mut operators = nodes::active_of_role(change_set.view, Role::Client)?;
-    operators.retain(|operator| operator.grant != Grant::None && operator.identity != *by);
+    // 0.1.0 spared clients without a grant.
+    let revokes_all = change_set.has_safe_defaults()?;
+    operators.retain(|operator| (revokes_all || operator.grant != Grant::None) && operator.identity != *by);
     nodes::revoke_without_blame(change_set, &operators)?;
     nodes::revoke_joining_managers(change_set, Some(node))?;
     let tokens = tokens::close_matching(change_set, |_| true)?;
     apps::suspend_accounts(change_set, |_| true)?;
     apps::suspend_workload_rules(change_set, |_| true)?;
     rules::suspend_admission_rules(change_set, |_| true)?;
+    certus_subjects::access::end_grants(change_set, |_| true)?;
     let compromise = Compromise {
         at: change_set.at,
         is_complete: false,

@@ -79,7 +79,7 @@ impl Traces {
         nodes::revoke_without_blame(change_set, &others)
     }
 
-    /// Restores the removed blocks, revokes the tokens, and suspends the rules and accounts.
+    /// Restores the removed blocks, revokes the tokens and the access grants, and suspends the rules and accounts.
     fn withdraw_rights(
         &self,
         change_set: &mut ChangeSet<'_>,
@@ -89,6 +89,9 @@ impl Traces {
         let ended = self.ended_blocks.iter().filter(|ended| ended.target != BlockTarget::Id(node.clone()));
         blocks::set_again(change_set, ended)?;
         tokens::close_matching(change_set, |token| self.tokens.contains(&token.id()))?;
+        certus_subjects::access::end_grants(change_set, |grant| {
+            self.nodes.contains(&grant.by) && since <= grant.at
+        })?;
         for token in &self.with_lost_operators {
             let by = change_set.by.clone().unwrap_or_else(|| node.clone());
             let revoked = RevokedHolders { reason: Reason::PrivilegeWithdrawn, by, at: change_set.at };

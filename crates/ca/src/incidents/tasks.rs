@@ -394,7 +394,7 @@ fn generation_begun(change_set: &mut ChangeSet<'_>, is_restore: bool, by: &Spiff
     let mut lost = managers::all_managers(change_set.view)?;
     lost.retain(|manager| manager.removed_at.is_none() && manager.node != *by);
     let mut tasks = vec![Task::RepeatLost, Task::Backup];
-    tasks.extend(access::last_applied(change_set.view)?.map(|_| Task::Apply));
+    tasks.extend((access::version(change_set.view)? != certus_pki::Epoch::default()).then_some(Task::Apply));
     if !lost.is_empty() {
         tasks.push(Task::StopLost(lost.iter().map(|manager| manager.node.id.clone()).collect()));
     }

@@ -37,6 +37,8 @@ pub(crate) fn set_time_back(
     move_times(change_set, from)?;
     // These calls overwrite some of the rows that `move_times` has written.
     close_tokens(change_set, from)?;
+    // Such a grant would last for as long as the clocks were ahead.
+    certus_subjects::access::end_grants(change_set, |grant| to < grant.at)?;
     revoke_missed(change_set)?;
     revoke_missed_services(change_set, from)?;
     // A bundle that a node has received meanwhile omits the revocations of certificates that seemed to have expired.

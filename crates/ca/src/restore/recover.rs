@@ -55,7 +55,9 @@ pub(crate) fn recover_withdrawal(
             }
             set_block(change_set, block, lost_at)?;
         }
-        Withdrawal::UserNames { source } => is_routine = !name_source(change_set, source, lost_at)?,
+        Withdrawal::UserNames { source } => {
+            is_routine = !(blocks::infers(view)? && name_source(change_set, source, lost_at)?)
+        }
         Withdrawal::Keys { node } => {
             journal::revoke_by_receipt(change_set, Some(node), Reason::Superseded, |receipt| {
                 receipt.issued_at < entry.at
@@ -176,7 +178,7 @@ fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -
     let mut suspects = ids_of(view, &Block { subjects, ..block.clone() })?;
     // The block would have refused these logins too, except that of the admin who set it.
     let required = known.as_ref().map_or(block.required, |known| block.required.without(known.required));
-    if required != AddressClaims::NONE {
+    if required != AddressClaims::NONE && blocks::infers(view)? {
         let lost = Block { required, ..block.clone() };
         let mut hidden = blocks::authors_without_address(view, &lost)?;
         hidden.extend(

@@ -3,6 +3,7 @@
 mod adopted;
 mod credentials;
 mod leftovers;
+mod people;
 mod roots;
 mod withdrawals;
 mod written;
@@ -99,6 +100,7 @@ impl Comparison<'_> {
         self.programs_of_revoked()?;
         self.lost_certificates_of_revoked(commands)?;
         self.blocks(&suspects)?;
+        self.access_of_people(&suspects)?;
         self.changes_of_intruder(&suspects)?;
         self.accounts_and_rules(&suspects, concerns_any)?;
         self.authorities(&suspects, concerns_all)
@@ -132,6 +134,9 @@ impl Comparison<'_> {
             {
                 suspects.operators.insert(identity);
             }
+        }
+        for block in self.new_blocks()? {
+            suspects.operators.extend(certus_subjects::blocks::blocked_clients(self.before, &block)?);
         }
         if suspects.is_compromise {
             suspects.admitted = self.admitted_by_rules_of(&suspects.operators)?;

@@ -87,6 +87,10 @@ pub enum Subject {
     AdmissionRule,
     /// Blocks.
     Block,
+    /// Access rules of the cluster's file.
+    AccessRule,
+    /// Temporary access to a service.
+    AccessGrant,
     /// Issuers for nodes and for applications.
     Issuer,
     /// The imported CA.
@@ -121,6 +125,8 @@ pub enum Outcome {
     Closed,
     /// The subject stays valid, and an operator should check it.
     Listed,
+    /// A rule or a grant names a blocked person, and would apply again after the block.
+    NamesBlocked,
     /// An attacker may have changed the subject, and the change stays in force.
     Changed,
     /// A token is still usable, although a revoked owner has its secret. An account or a rule can replace a revoked
@@ -188,6 +194,8 @@ impl Subject {
             Subject::Rule => "workload_rule",
             Subject::AdmissionRule => "admission_rule",
             Subject::Block => "block",
+            Subject::AccessRule => "access_rule",
+            Subject::AccessGrant => "access_grant",
             Subject::Issuer => "issuer",
             Subject::AdoptedCa => "adopted_ca",
             Subject::Setting => "setting",
@@ -210,6 +218,7 @@ impl Outcome {
             Outcome::StillBlocked => "still_blocked",
             Outcome::Closed => "closed",
             Outcome::Listed => "listed",
+            Outcome::NamesBlocked => "names_blocked",
             Outcome::Changed => "changed",
             Outcome::StillOpen => "still_open",
             Outcome::BelowFormerRoot => "below_former_root",

@@ -46,7 +46,9 @@ impl Effect {
             Outcome::Listed | Outcome::Suspended | Outcome::OtherIncident | Outcome::Changed => {
                 NAMES_TO_CHECK
             }
-            Outcome::Distrusted | Outcome::Closed | Outcome::LacksList => NAMES_TO_CHECK,
+            Outcome::Distrusted | Outcome::Closed | Outcome::LacksList | Outcome::NamesBlocked => {
+                NAMES_TO_CHECK
+            }
             Outcome::StillOpen if self.subject == Subject::Block => NAMES_TO_CHECK,
             _ => NAMES_SHOWN,
         };
@@ -97,6 +99,8 @@ impl Subject {
             Subject::Account => "ACME account",
             Subject::Rule => "workload rule",
             Subject::AdmissionRule => "join rule",
+            Subject::AccessRule => "access rule",
+            Subject::AccessGrant => "access grant",
             Subject::Issuer => "intermediate CA",
             Subject::AdoptedCa => "imported CA",
             Subject::Setting => "setting",
@@ -207,9 +211,9 @@ fn describe_block(outcome: Outcome) -> Description {
             ),
         ),
         Outcome::Listed => (
-            "These logins lack a claim that could contain the blocked address: {}. They will be revoked, except your own, and new logins will need that claim",
+            "These logins lack a claim that could contain the blocked address: {}. They will be revoked, except your own",
             Some(
-                "ask these people to log in again. If they have no such claim, repeat the block with --as and only the claims that contain the address, or block the person's id instead",
+                "ask these people to log in again. Once all managers are upgraded, a block logs nobody else out",
             ),
         ),
         Outcome::Closed => (
@@ -233,6 +237,19 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
             Some(WITHOUT_IMPORTED),
         ),
         (Subject::AdoptedCa, Outcome::Closed) => ("Distrusted {}", Some(WITHOUT_IMPORTED)),
+        (_, Outcome::NamesBlocked) => (
+            "{} will still name the blocked person, and apply again if the block is removed",
+            Some(match subject {
+                Subject::AccessGrant => "end the person's access grants: certus access revoke ID",
+                Subject::AccessRule => {
+                    "take the person out of the cluster's file, and run: certus apply FILE"
+                }
+                _ => "take the person out of the join rule: certus admit add NAME --replace",
+            }),
+        ),
+        (Subject::AccessGrant, Outcome::Listed) => {
+            listed("end each access grant that is no longer needed: certus access revoke ID --to SERVICE")
+        }
         (_, Outcome::Closed) => ("Revoked {}, so that nobody else can use it to join", None),
         (_, Outcome::OtherIncident) => (
             "{} will stay suspended because of another incident",

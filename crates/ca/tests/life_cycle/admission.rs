@@ -37,6 +37,7 @@ impl World {
             grant: if kind == Kind::RuleOperator { Grant::Admin } else { Grant::None },
             id: Some("{sub}".to_owned()),
             names: Vec::new(),
+            groups: Vec::new(),
             lifetime,
         };
         let credential = Credential::Admission(AdmissionRule::id_of(&rule.name));

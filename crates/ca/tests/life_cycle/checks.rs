@@ -281,6 +281,8 @@ impl World {
                 named.map(|(name, _)| name.clone()).collect()
             }
             Subject::Block
+            | Subject::AccessRule
+            | Subject::AccessGrant
             | Subject::Issuer
             | Subject::AdoptedCa
             | Subject::Setting

@@ -188,6 +188,8 @@ pub(crate) fn command_row(command: &Command) -> Place {
             }
             LifeCycleCommand::Archive { .. }
             | LifeCycleCommand::Apply { .. }
+            | LifeCycleCommand::GrantAccess { .. }
+            | LifeCycleCommand::RevokeAccess { .. }
             | LifeCycleCommand::ConfirmKeyDeletion { .. }
             | LifeCycleCommand::ShareIssuerKey { .. }
             | LifeCycleCommand::DistrustIssuer { .. } => Place::Absent("it has tests of its own"),

@@ -3,7 +3,6 @@
 pub(super) mod add;
 pub(super) mod block;
 mod list;
-mod scopes;
 mod test;
 
 use certus_cli::args::AdmitCommand;
@@ -62,7 +61,6 @@ async fn remove(
     let managers = context.managers().await?;
     let kind = event_request::Kind::RemoveRule(v1::RemoveRule { name: name.to_string(), revoke });
     if is_dry_run {
-        scopes::note_removal(context, &managers, name.as_str()).await;
         return effects::dry_run(
             context,
             &managers,
@@ -70,7 +68,6 @@ async fn remove(
         )
         .await;
     }
-    let before = managers.rules().await.unwrap_or_default();
     let reply = managers.carry_out(kind).await?;
     let report =
         Removed { rule: name.to_string(), revoked: reply.certs.len(), effects: effects::of(&reply.effects) };
@@ -82,7 +79,6 @@ async fn remove(
         };
         format!("removed   {name}{revoked}{}", effects::lines(&report.effects))
     });
-    scopes::note_changes(context, &managers, &before).await;
     if !revoke && report.effects.iter().any(|effect| effect.outcome == "suspended") {
         context.terminal.note(&format!(
             "to revoke the workers that joined by this rule: {}",

@@ -35,6 +35,7 @@ struct NodeReport {
     node: String,
     state: NodeState,
     text: String,
+    groups: Vec<String>,
     /// The lifetime of its next certificate.
     lifetime_secs: Option<u32>,
     /// The token whose terms set that lifetime; `None` if the cluster's settings do.
@@ -110,6 +111,7 @@ async fn node(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
         faults: faults.iter().map(DiagnosticData::from).collect(),
         state: NodeState::of(&record, now),
         text: state_text(&detail, now),
+        groups: format::groups_of(&record),
         lifetime_secs: Some(detail.lifetime_secs).filter(|secs| *secs > 0),
         lifetime_by_token: token_of(&detail)
             .filter(|_| detail.lifetime_by_token)
@@ -128,7 +130,8 @@ async fn node(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
         lines.extend(detail.blocks.iter().map(|block| ("blocked", block_text(block, now))));
         if report.state != NodeState::Revoked {
             let end = format::at(cert.not_after);
-            lines.push(("lifetime", lifetime_text(&detail)));
+            lines.extend((!report.groups.is_empty()).then(|| ("groups", report.groups.join(", "))));
+lines.push(("lifetime", lifetime_text(&detail)));
             lines.push(("expiry", format!("{} ({end})", end.relative_to(now))));
             lines.push((
                 "renewal",

@@ -1,15 +1,18 @@
 //! `certus login`: an identity for this user.
 
+pub(super) mod connect;
+
 use certus_cli::args::Login;
 use certus_cli::args::options::oidc::source_of;
 use certus_cli::context::{Context, manager_url};
 use certus_cli::join_token;
+use certus_cli::output::format;
 use certus_cli::output::terminal::Exit;
 use certus_client::files::Stored;
 use certus_client::home::Home;
 use certus_client::operator::ManagerClient;
 use certus_login::{ReadToken, Request, RuleMethod};
-use certus_pki::{Diagnostic, error_code};
+use certus_pki::{Diagnostic, GroupName, error_code};
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -19,6 +22,7 @@ struct Report {
     address: String,
     home: String,
     expires_at: String,
+    groups: Vec<String>,
 }
 
 pub(crate) async fn run(context: &Context, login: Login) -> Result<Exit, Diagnostic> {
@@ -64,8 +68,22 @@ fn report(context: &Context, home: &Home, address: String) -> Result<Exit, Diagn
         address,
         home: home.dir().display().to_string(),
         expires_at: leaf.not_after.to_string(),
+        groups: GroupName::all_in(&leaf.sans).map(|group| group.to_string()).collect(),
     };
-    let text = || format!("logged in as {}   saved in {}", report.identity, report.home);
+    let text = || {
+        let mut text = format!("logged in as {}   saved in {}", report.identity, report.home);
+        // Other logins renew by themselves.
+        let is_sso = context.has_sso(&identity);
+        if is_sso || !report.groups.is_empty() {
+            let groups = if report.groups.is_empty() { "none".to_owned() } else { report.groups.join(", ") };
+            text += &format!("\ngroups    {groups}");
+        }
+        if is_sso {
+            text +=
+                &format!("\nexpires   {} ({})", leaf.not_after.relative_to(format::now()), leaf.not_after);
+        }
+        text
+    };
     context.terminal.report(&report, text);
     Ok(Exit::Done)
 }

@@ -6,6 +6,7 @@ mod apply;
 mod backends;
 mod bursts;
 mod clients;
+mod connect;
 mod host;
 mod name_servers;
 mod replicas;

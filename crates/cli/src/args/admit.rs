@@ -5,6 +5,7 @@ pub(super) mod block;
 use std::path::PathBuf;
 
 use certus_pki::{Lifetime, NodeId, UnixTime};
+use certus_wire::v1;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 
@@ -93,7 +94,10 @@ Examples:
       jobs of GitHub Actions: certus login URL --oidc github
   certus admit add staff --issuer https://login.example.org --client-id certus \\
       --claim-any groups=ops,sre --redirect-uri http://localhost:8250/callback --grant operate
-      people: certus login URL --sso
+      operators: certus login URL --sso
+  certus admit add people --issuer https://login.example.org --client-id certus \\
+      --claim hd=example.org --group dba:groups=db-admins --group sre:groups=ops
+      people who only use `certus connect`
   certus admit add machines --issuer https://accounts.google.com \\
       --claim google.compute_engine.project_id=shop --id 'vm-{google.compute_engine.instance_name}'
       workers: certus worker start --manager URL --oidc gcp
@@ -112,7 +116,7 @@ pub struct AddRule {
     #[arg(long, value_name = "URL")]
     pub issuer: Option<String>,
     /// Service account of pods in the managers' Kubernetes cluster: NAMESPACE/NAME, or NAMESPACE/*
-    #[arg(long, value_name = "NS/NAME", conflicts_with_all = ["claim", "claim_any", "shared", "role", "grant", "id", "audience", "client_id", "issuer_roots", "keys"])]
+    #[arg(long, value_name = "NS/NAME", conflicts_with_all = ["claim", "claim_any", "shared", "role", "grant", "group", "id", "audience", "client_id", "issuer_roots", "keys"])]
     pub service_account: Option<String>,
     /// Kubernetes Service whose DNS names these pods get as SANs; may be repeated [default: the Service with the
     /// account's name]
@@ -127,12 +131,18 @@ pub struct AddRule {
     /// A claim that must match one of these values; `\,` is a comma in a value; may be repeated
     #[arg(long, value_name = "NAME=VALUE,VALUE", value_parser = claim)]
     pub claim_any: Vec<(String, String)>,
-    /// Role of the nodes [default: client with --grant or --client-id, else worker]
+    /// Role of the nodes [default: client with --grant, --group or --client-id, else worker]
     #[arg(long, value_name = "ROLE")]
     pub role: Option<RuleRole>,
-    /// Permission level of clients [default: read]
+    /// Permission level of clients [default: none with --group, else read]
     #[arg(long, value_name = "GRANT")]
     pub grant: Option<GrantWord>,
+    /// Give clients this group if the claim matches, or without a claim to all of them; may be repeated
+    #[arg(long, value_name = "NAME:CLAIM=VALUE", value_parser = group)]
+    pub group: Vec<v1::GroupMapping>,
+    /// With --replace: take this group out of the rule, and log out its members; may be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "replace")]
+    pub remove_group: Vec<certus_pki::GroupName>,
     /// Id of the nodes, with claims in braces [default: {email} for people, NAME with --shared, else NAME-{sub}]
     #[arg(long, value_name = "PATTERN")]
     pub id: Option<String>,
@@ -163,9 +173,12 @@ pub struct AddRule {
     /// Scopes to request besides `openid` [default: email, profile and groups, if the provider supports them]
     #[arg(long, value_name = "SCOPE", value_delimiter = ',', requires = "client_id")]
     pub scope: Vec<String>,
-    /// Declare that the provider sends no further user name claim to other clients or scopes. Blocks of e-mail
-    /// addresses rely on this
-    #[arg(long, requires = "client_id", conflicts_with = "keys")]
+    /// Claim with a person's e-mail address. Each login must have it, so that a block of the address finds her; may be
+    /// repeated [default: email]
+    #[arg(long, value_name = "CLAIM", value_delimiter = ',', requires = "client_id", value_parser = ["email", "preferred_username", "upn", "none"])]
+    pub address_claim: Vec<String>,
+    /// Has no effect; scripts for 0.1.0 give it
+    #[arg(long, hide = true)]
     pub all_user_names: bool,
     /// Redirect URI of a login, on loopback. Without a port, any free port is used; if repeated, the first free URI
     /// [default: `http://127.0.0.1/callback`]
@@ -180,8 +193,8 @@ pub struct AddRule {
     /// Longest accepted lifetime of a JWT [default: 25h]
     #[arg(long, value_name = "TIME")]
     pub max_token_lifetime: Option<Lifetime>,
-    /// Replace the rule with this name, keeping the claims, id, SANs and limits that you do not give. A lower
-    /// permission level applies at once. If you narrow the claims or SANs, the rule's operators must log in again
+    /// Replace the rule with this name, keeping the claims, id, groups, SANs and limits that you do not give. A lower
+    /// permission level applies at once. If you narrow the claims or a group, the people concerned must log in again
     #[arg(long)]
     pub replace: bool,
     /// With --replace: keep nothing of the previous rule
@@ -205,8 +218,20 @@ fn claim(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("expected NAME=VALUE")
 }
 
+fn group(text: &str) -> Result<v1::GroupMapping, String> {
+    let (name, condition) =
+        text.split_once(':').map_or((text, None), |(name, condition)| (name, Some(condition)));
+    let (claim, value) = match condition.map(|condition| condition.split_once('=')) {
+        None if !name.contains('=') => certus_client::view::join_rule::EVERYBODY,
+        Some(Some(condition)) if name != "group" || !condition.0.contains(':') => condition,
+        _ => return Err("expected NAME:CLAIM=VALUE, such as dba:groups=db-admins".to_owned()),
+    };
+    let name = name.parse::<certus_pki::GroupName>().map_err(|error| error.to_string())?.to_string();
+    Ok(v1::GroupMapping { name, claim: claim.to_owned(), value: value.to_owned() })
+}
+
 /// Returns the pattern of the DNS name that the members of a service have.
-fn service_pattern(text: &str) -> Result<String, certus_pki::ServiceNameError> {
+fn service_pattern(text: &str) -> Result<String, certus_pki::LabelError> {
     let example: Vec<&str> = text.split(['{', '}']).step_by(2).collect();
     example.join("claim").parse::<certus_pki::ServiceName>()?;
     Ok(format!("{text}{}", certus_pki::ServiceName::DOMAIN))

@@ -1,11 +1,14 @@
-//! `certus login` and `certus approve`.
+//! `certus login`, `certus connect` and `certus approve`.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use super::options::oidc::SourceParser;
+use certus_node::Transport;
 use certus_pki::token::Pin;
-use certus_pki::{Grant, NodeId};
+use certus_pki::{Grant, NodeId, ServiceName};
 use certus_sources::oidc::TokenSource;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 
 /// `certus login`.
@@ -63,6 +66,92 @@ pub struct Login {
     pub force: bool,
 }
 
+/// `certus connect`.
+#[derive(Args)]
+#[command(
+    after_help = "The command authenticates with your login, and needs no configuration. It keeps running when you log in again. Without --listen, it relays standard input and output for one connection.
+
+Every user of this machine can connect to a port as you. Only you can connect to a Unix socket.
+
+Examples:
+  certus connect
+      lists what you may connect to
+  certus connect db --listen 5433
+      then: psql -h 127.0.0.1 -p 5433
+  certus connect db --listen ~/.certus/.s.PGSQL.5432
+      then: psql -h ~/.certus
+  certus connect db.internal:6432 --listen 5433
+      a listener without a service; its worker must have that name
+  ssh -o ProxyCommand='certus connect bastion' deploy@bastion"
+)]
+pub struct Connect {
+    /// A service, or the address of a listener
+    #[arg(value_name = "SERVICE|HOST:PORT", value_parser = destination)]
+    pub to: Option<Destination>,
+    /// Local port on loopback, or the path of a Unix socket; port 0 takes a free one
+    #[arg(long, value_name = "PORT|PATH", requires = "to", value_parser = local_end)]
+    pub listen: Option<LocalEnd>,
+    /// Transport of the listener [default: found out for what `certus connect` lists, else tcp]
+    #[arg(long, value_name = "TRANSPORT", requires = "to")]
+    #[arg(value_parser = PossibleValuesParser::new(Transport::ALL.map(Transport::as_str)).try_map(|name| transport_named(&name).ok_or("unknown")))]
+    pub transport: Option<Transport>,
+}
+
+/// The server side of `certus connect`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Destination {
+    /// The replicas that the managers list.
+    Service(ServiceName),
+    /// `HOST:PORT` of a listener.
+    Address(String),
+}
+
+impl std::fmt::Display for Destination {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Destination::Service(name) => name.fmt(f),
+            Destination::Address(address) => address.fmt(f),
+        }
+    }
+}
+
+/// The local side of `certus connect`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LocalEnd {
+    /// An address on loopback.
+    Port(SocketAddr),
+    /// A Unix socket.
+    Socket(PathBuf),
+}
+
+/// Returns the transport with this name in a configuration.
+pub fn transport_named(name: &str) -> Option<Transport> {
+    Transport::ALL.into_iter().chain([Transport::Postgres]).find(|transport| transport.as_str() == name)
+}
+
+fn destination(text: &str) -> Result<Destination, String> {
+    let text = text.trim().to_lowercase();
+    let name =
+        text.strip_prefix(ServiceName::PREFIX).filter(|name| name.parse::<u16>().is_err()).unwrap_or(&text);
+    match name.parse() {
+        Ok(service) => Ok(Destination::Service(service)),
+        Err(_) if certus_config::is_address(&text) => Ok(Destination::Address(text)),
+        Err(_) => Err("expected the name of a service, or HOST:PORT; `certus connect` lists them".to_owned()),
+    }
+}
+
+fn local_end(text: &str) -> Result<LocalEnd, &'static str> {
+    if let Some(path) = text.strip_prefix("unix:").or(text.contains('/').then_some(text)) {
+        return std::path::absolute(path).map(LocalEnd::Socket).or(Err("expected the path of a socket"));
+    }
+    let port = text.strip_prefix("localhost:").or(text.strip_prefix(':')).unwrap_or(text).parse::<u16>();
+    match port.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))).or(text.parse()) {
+        Ok(address) if address.ip().is_loopback() => Ok(LocalEnd::Port(address)),
+        Ok(_) => Err("only loopback is possible, because whoever reaches this port connects as you"),
+        Err(_) => Err("expected a port such as 5433, an address on loopback, or a path such as ./db.sock"),
+    }
+}
+
 /// `certus approve`.
 #[derive(Args)]
 #[command(
@@ -115,6 +204,8 @@ pub struct Approve {
 /// What an operator may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum GrantWord {
+    /// Only log in, and use `certus connect`
+    None,
     /// See everything, change nothing
     Read,
     /// Enrol workers, renew and revoke
@@ -126,9 +217,35 @@ pub enum GrantWord {
 impl GrantWord {
     pub const fn grant(self) -> Grant {
         match self {
+            GrantWord::None => Grant::None,
             GrantWord::Read => Grant::Read,
             GrantWord::Operate => Grant::Operate,
             GrantWord::Admin => Grant::Admin,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connect_listens_only_where_other_machines_cannot_reach_it() {
+        let port = |address: &str| Some(LocalEnd::Port(address.parse().unwrap()));
+        for (text, expected) in [
+            ("5433", port("127.0.0.1:5433")),
+            (":5433", port("127.0.0.1:5433")),
+            ("localhost:5433", port("127.0.0.1:5433")),
+            ("[::1]:5433", port("[::1]:5433")),
+            ("/run/db.sock", Some(LocalEnd::Socket("/run/db.sock".into()))),
+            ("unix:/run/db.sock", Some(LocalEnd::Socket("/run/db.sock".into()))),
+            ("0.0.0.0:5433", None),
+            ("[::]:5433", None),
+            ("laptop.internal:5433", None),
+            ("65536", None),
+            ("unix:", None),
+        ] {
+            assert_eq!(local_end(text).ok(), expected, "{text}");
         }
     }
 }

@@ -83,6 +83,8 @@ Examples:
       for `certus manager join`
   certus token create --role client --id ci --grant operate > ci.token
       for `certus login --token-file`
+  certus token create --id dana --group dba > dana.token
+      for a person who only uses `certus connect`
   certus token create --service --san '*.apps.internal'
       prints the directory URL and EAB credentials for certbot, Caddy, cert-manager and others
   certus token create --service --secret-url --san '*.printers.internal' --san 10.0.8.0/24
@@ -90,7 +92,11 @@ Examples:
 )]
 pub struct Create {
     /// Role of the node that joins
-    #[arg(long, default_value = "worker")]
+    #[arg(
+        long,
+        default_value = "worker",
+        default_value_if("group", clap::builder::ArgPredicate::IsPresent, "client")
+    )]
     pub role: TokenRole,
     /// Create EAB credentials instead of a join token: ACME clients get application certificates for the SANs in --san
     #[arg(long, requires = "san", conflicts_with_all = ["role", "id", "grant", "replace"])]
@@ -114,6 +120,9 @@ pub struct Create {
     /// Make the worker a member of this service; may be repeated
     #[arg(long, value_name = "SERVICE", value_delimiter = ',', conflicts_with_all = ["service", "subject"])]
     pub member_of: Vec<ServiceName>,
+    /// Make the client a member of this group; implies --role client; may be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',', conflicts_with_all = ["service", "subject"])]
+    pub group: Vec<certus_pki::GroupName>,
     /// How long the token itself can be used; for the certificates, see --leaf-lifetime [default: 1d; with
     /// --secret-url, until it is revoked]
     #[arg(long = "lifetime", alias = "ttl", value_name = "TIME")]
@@ -122,8 +131,8 @@ pub struct Create {
     /// --until-revoked, 100000]
     #[arg(long, value_name = "N")]
     pub uses: Option<u32>,
-    /// With --role client: the permission level [default: read; with --replace, the operator's current level unless
-    /// revoked]
+    /// With --role client: the permission level [default: none with --group, else read; with --replace, the operator's
+    /// current level unless revoked]
     #[arg(long, value_name = "GRANT")]
     pub grant: Option<GrantWord>,
     /// Let a node join with an id that exists or is blocked. That join revokes the previous key and removes the

@@ -25,8 +25,8 @@ pub enum ProgramKind {
     Daemon,
     /// Prints its result, and logs only warnings.
     Command,
-    /// Causes errors on purpose, and logs nothing.
-    Tour,
+    /// Prints or expects its failures itself, and logs nothing.
+    Quiet,
 }
 
 /// Logs each panic; with `RUST_BACKTRACE` also prints the backtrace. A panic in the hook would end the
@@ -56,7 +56,7 @@ pub fn start(program: ProgramKind, form: LogForm) {
     let default = match program {
         ProgramKind::Daemon => DAEMON,
         ProgramKind::Command => COMMAND,
-        ProgramKind::Tour => "off",
+        ProgramKind::Quiet => "off",
     };
     let wanted = std::env::var("CERTUS_LOG").unwrap_or_default();
     let (filter, unknown) = filter(&wanted, default);

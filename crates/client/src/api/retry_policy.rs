@@ -113,6 +113,8 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/Plan", Repeat::Freely),
     ("/certus.v1.Cluster/Apply", Repeat::Freely),
     ("/certus.v1.Cluster/ListCalls", Repeat::Read),
+    ("/certus.v1.Cluster/GrantAccess", Repeat::Never),
+    ("/certus.v1.Cluster/ListTargets", Repeat::Read),
     // Managers call each other over their own channels (`manager_channel`).
     ("/certus.v1.Quorum/Replicate", Repeat::Never),
     ("/certus.v1.Quorum/Snapshot", Repeat::Never),

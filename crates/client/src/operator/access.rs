@@ -16,6 +16,18 @@ impl ManagerClient {
         self.explain_result(self.api.cluster(async |mut c| c.list_access(request).await).await)
     }
 
+    /// Grants temporary access, or ends grants.
+    pub async fn grant_access(&self, request: v1::GrantAccessRequest) -> CallResult<v1::GrantAccessReply> {
+        let answer = self.api.cluster(async |mut c| c.grant_access(request).await).await;
+        self.map_change(answer, || "run `certus access list` to see whether it took effect".into())
+    }
+
+    /// Returns the verdict on this user at the target `to`, or all targets that admit her if that is empty.
+    pub async fn targets(&self, to: &str) -> CallResult<Vec<v1::Target>> {
+        let request = v1::ListTargetsRequest { to: to.to_owned() };
+        Ok(self.explain_result(self.api.cluster(async |mut c| c.list_targets(request).await).await)?.targets)
+    }
+
     /// Returns all pages of the access log.
     pub async fn calls(&self, request: &v1::ListCallsRequest) -> CallResult<Log> {
         if request.since >= request.until.min(crate::view::format::now().secs() + 1) {

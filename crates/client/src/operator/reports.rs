@@ -1,6 +1,6 @@
 //! The calls about connections, services and expiries, single pages of tokens and accounts, and the webhook.
 
-use certus_pki::{Diagnostic, ServiceName, ServiceNameError, UnixTime, error_code};
+use certus_pki::{Diagnostic, LabelError, ServiceName, UnixTime, error_code};
 use certus_wire::v1;
 
 use super::{CallResult, ManagerClient};
@@ -88,7 +88,7 @@ impl ManagerClient {
 
     /// Returns a service with all its replicas. Fails if no worker offers or calls it.
     pub async fn service(&self, name: &str) -> CallResult<v1::ServiceState> {
-        let name: ServiceName = name.parse().map_err(|error: ServiceNameError| {
+        let name: ServiceName = name.parse().map_err(|error: LabelError| {
             Diagnostic::new(error_code::BAD_NAME, error.to_string()).hint("certus service list")
         })?;
         let request = v1::ListServicesRequest { service: name.to_string(), ..Default::default() };

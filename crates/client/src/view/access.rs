@@ -1,4 +1,4 @@
-//! Who may reach what, as rows: the cluster's rules, and the `allow` of the listeners that have their own.
+//! Who may reach what, as rows: the cluster's rules and grants, and the `allow` of the listeners that have their own.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +28,10 @@ pub struct Row {
     pub listener: Option<String>,
     /// The connected workers that enforce the condition.
     pub workers: Vec<String>,
+    /// Who has granted temporary access, and why; `None` for a lasting rule.
+    pub granted_by: Option<String>,
+    /// See `granted_by`.
+    pub reason: Option<String>,
 }
 
 /// The effect of a row.
@@ -73,9 +77,11 @@ impl Row {
     /// Returns where the condition is set.
     pub fn source_text(&self) -> String {
         let workers = || named(&Vec::from_iter(self.workers.iter().map(|node| short_node(node))));
-        self.listener
-            .as_ref()
-            .map_or_else(|| "cluster".to_owned(), |name| format!("listener {name} of {}", workers()))
+        match (&self.listener, self.granted_by.as_ref().zip(self.reason.as_ref())) {
+            (Some(name), _) => format!("listener {name} of {}", workers()),
+            (None, Some((by, reason))) => format!("grant by {}: {reason}", short_node(by)),
+            (None, None) => "cluster".to_owned(),
+        }
     }
 }
 
@@ -103,10 +109,15 @@ pub fn rows(list: &v1::AccessList, now: UnixTime) -> Vec<Row> {
             until: rule.until.map(rfc3339),
             state,
             listener: None,
+            granted_by: None,
+            reason: None,
             workers: workers.filter(|_| state == State::Enforced).cloned().unwrap_or_default(),
         }
     };
     let mut rows = Vec::from_iter(list.rules.iter().map(of_rule));
+    rows.extend(list.grants.iter().filter_map(|v1::AccessGrant { rule, reason, by }| {
+        Some(Row { granted_by: Some(by.clone()), reason: Some(reason.clone()), ..of_rule(rule.as_ref()?) })
+    }));
     for listener in list.listeners.iter().filter(|one| !one.follows_rules || list.withheld) {
         let conditions = match listener.allow.as_ref().and_then(condition_from_wire) {
             Some(allow) => alternatives(allow).iter().map(|from| Some(from.to_string())).collect(),
@@ -122,6 +133,8 @@ pub fn rows(list: &v1::AccessList, now: UnixTime) -> Vec<Row> {
             state: State::Enforced,
             listener: Some(listener.name.clone()),
             workers: listener.nodes.clone(),
+            granted_by: None,
+            reason: None,
         }));
     }
     rows.sort_by(|first, second| first.to.cmp(&second.to));

@@ -13,6 +13,8 @@ const SERIAL_DIGITS_MIN: usize = 8;
 /// The names of all events.
 pub const EVENTS: &[&str] = &[
     "access_changed",
+    "access_granted",
+    "access_revoked",
     "account_changed",
     "account_created",
     "account_deactivated",

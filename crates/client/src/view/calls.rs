@@ -48,7 +48,7 @@ pub struct Row {
     pub listener: String,
     /// The name of the caller.
     pub from: String,
-    /// The services of which the caller was a member.
+    /// The services of which the caller was a member, or its groups as `group:NAME`.
     pub member_of: Vec<String>,
     /// The new connections and streams.
     pub connections: u64,
@@ -243,7 +243,7 @@ pub fn add(sum: &mut v1::CallSum, new: &v1::CallSum) {
     sum.last_at = sum.last_at.max(new.last_at);
 }
 
-/// Returns true if `typed` is the name of a caller, the end of its SPIFFE ID, or one of its services. It may end in `*`,
+/// Returns true if `typed` is the name of a caller, the end of its SPIFFE ID, or one of its services or groups. It may end in `*`,
 /// and have a prefix as in `allow`.
 pub fn is_caller(typed: &str, name: &str, member_of: &str) -> bool {
     let fits = |pattern: &str, text: &str| {
@@ -258,7 +258,10 @@ pub fn is_caller(typed: &str, name: &str, member_of: &str) -> bool {
         return is_member(service);
     }
     let bare = ["cn:", "dns:", "uri:"].iter().find_map(|prefix| typed.strip_prefix(prefix)).unwrap_or(typed);
-    fits(bare, name) || name.match_indices('/').any(|(at, _)| fits(bare, &name[at + 1..])) || is_member(typed)
+    fits(bare, name)
+        || name.match_indices('/').any(|(at, _)| fits(bare, &name[at + 1..]))
+        || is_member(typed)
+        || is_member(&format!("{}{typed}", certus_pki::GroupName::PREFIX))
 }
 
 /// Returns the request for what a user has typed: `to` is a service, or a worker as `worker/ID`.
@@ -272,7 +275,7 @@ pub fn request(to: &str, from: &str, since: UnixTime, until: Option<UnixTime>) -
         service: if node.is_some() { String::new() } else { service },
         node: node.unwrap_or_default(),
         caller: from.trim().to_owned(),
-        hourly: false,
+        ..Default::default()
     }
 }
 

@@ -30,6 +30,19 @@ pub fn clock_time(when: UnixTime, now: UnixTime) -> String {
     if date == now.date() { time } else { format!("{date} {time}") }
 }
 
+/// Returns the groups among the SANs of a client.
+pub fn groups(sans: &[String]) -> Vec<String> {
+    sans.iter()
+        .filter_map(|name| certus_pki::GroupName::of_dns(name))
+        .map(|group| group.to_string())
+        .collect()
+}
+
+/// Returns the groups of a node: none, unless it is a client.
+pub fn groups_of(node: &v1::NodeRecord) -> Vec<String> {
+    if role(&node.identity) == "client" { groups(&node.sans) } else { Vec::new() }
+}
+
 /// Formats when a certificate expires: the date, and the time if that is less than two days away.
 pub fn expiry(end: UnixTime, now: UnixTime) -> String {
     const NEAR_SECS: u64 = 2 * 86_400;

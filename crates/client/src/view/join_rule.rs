@@ -54,7 +54,8 @@ pub fn options(rule: &v1::AdmissionRule, cluster: &ClusterName) -> Vec<Key> {
             ("public_client_secret", text(&rule.client_secret)),
             ("scope", rule.scopes.clone()),
             ("redirect_uri", rule.redirects.clone()),
-            ("all_user_names", when(rule.has_all_user_names, "true")),
+            ("address_claim", rule.address_claims.clone()),
+            ("group", rule.groups.iter().map(group_option).collect()),
             ("role", when(rule.for_people && rule.role != "client", &rule.role)),
             ("grant", when(rule.role == "client", &rule.grant)),
             ("id", text(&rule.id)),
@@ -72,6 +73,18 @@ pub fn options(rule: &v1::AdmissionRule, cluster: &ClusterName) -> Vec<Key> {
     ]);
     all.retain(|(_, values)| !values.is_empty());
     all
+}
+
+/// The claim and the value by which everybody has a group.
+pub const EVERYBODY: (&str, &str) = ("sub", "*");
+
+/// Returns a group as the value of `--group`.
+pub fn group_option(v1::GroupMapping { name, claim, value }: &v1::GroupMapping) -> String {
+    if (claim.as_str(), value.as_str()) == EVERYBODY {
+        name.clone()
+    } else {
+        format!("{name}:{claim}={value}")
+    }
 }
 
 /// Returns the options that `others` lack, in one line.

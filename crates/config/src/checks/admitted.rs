@@ -40,7 +40,7 @@ pub(super) fn asks_for_certificates(listener: &ListenerSpec) -> bool {
 
 fn can_match(allow: &Allow, listener: &ListenerSpec) -> bool {
     match allow {
-        Allow::Id(_) | Allow::Name(_) | Allow::CommonName(_) | Allow::Key(_) => {
+        Allow::Id(_) | Allow::Name(_) | Allow::CommonName(_) | Allow::Key(_) | Allow::Group(..) => {
             asks_for_certificates(listener)
         }
         Allow::Any(conditions) => conditions.iter().any(|condition| can_match(condition, listener)),
@@ -74,6 +74,7 @@ fn describe(allow: &Allow, listener: &ListenerSpec) -> String {
         Allow::Anyone => "every agent, even one with a newly generated key".to_owned(),
         Allow::Plaintext => "plaintext callers, without authentication".to_owned(),
         Allow::CommonName(name) => format!("callers with a certificate for the common name {name}"),
+        Allow::Group(name, _) => format!("the members of the group {name}"),
         Allow::Agent(id) => format!("the agent {id}"),
         Allow::Bearer(subject) if subject == "*" => format!("{}, for any subject", with_token(listener)),
         Allow::Bearer(subject) => format!("{}, for the subject {subject}", with_token(listener)),
@@ -106,6 +107,8 @@ fn kinds(negated: &Allow, listener: &ListenerSpec) -> Vec<String> {
             }
             Allow::Name(pattern) if pattern.kind() == "uri" => with_certificate("a URI in their certificate"),
             Allow::Name(_) | Allow::Key(_) | Allow::Plaintext => with_certificate("any trusted certificate"),
+            Allow::Service(..) => with_certificate("a worker's identity"),
+            Allow::Group(..) => with_certificate("a client's identity"),
             Allow::CommonName(_) => with_certificate("a common name in their certificate"),
             Allow::Agent(_) if listener.bearer.is_some() => {
                 Some(format!("{} and an end-to-end session", with_token(listener)))

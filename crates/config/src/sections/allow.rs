@@ -56,9 +56,9 @@ impl Reader<'_> {
                 Err(self
                     .error_at(operator, &format!("{key}: `{}` needs a list of conditions", operator.value)))
             }
-            ("service", _) => Err(self
+            (kind @ ("service" | "group"), _) => Err(self
                 .error_at(operator, &format!("{key}: a condition is one word"))
-                .hint("write service:NAME, without a space")),
+                .hint(format!("write {kind}:NAME, without a space"))),
             (given, _) => {
                 let error =
                     self.error_at(operator, &format!("{key}: conditions cannot be combined like this"));

@@ -92,10 +92,14 @@ impl Reader<'_> {
     /// Refuses conditions that can never be true, and a service whose callers are not authenticated.
     fn check_allow(&self, raw: &RawListener, spec: &ListenerSpec, base: &Base<'_>) -> Result<(), Diagnostic> {
         if let Some(tree) =
-            raw.allow.as_ref().filter(|_| spec.allow.mentions_services() && base.node != NodeKind::Worker)
+            raw.allow.as_ref().filter(|_| spec.allow.mentions_memberships() && base.node != NodeKind::Worker)
         {
-            let error = self.error_at(tree, "allow: service, but an agent has no cluster");
+            let error = self.error_at(tree, "allow: service or group, but an agent has no cluster");
             return Err(error.hint("name the callers by their certificates, as spiffe://prod/worker/api-1"));
+        }
+        if let Some(tree) = raw.allow.as_ref().filter(|_| spec.allow.negates_group_alone()) {
+            let error = self.error_at(tree, &format!("allow: {}", certus_pki::Allow::NEGATED_GROUP));
+            return Err(error.hint("write {all: [group:staff, {not: group:contractors}]}"));
         }
         if let Some(tree) = raw.allow.as_ref().filter(|_| spec.allow.mentions_plaintext()) {
             if spec.transport == Transport::Quic {

@@ -44,7 +44,7 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
             let value = record.map(|record| record.grant).unwrap_or_default();
             form.fields.push(Field {
                 value,
-                ..Field::choice("grant", "Permission level", "read", &["operate", "admin"])
+                ..Field::choice("grant", "Permission level", "read", &["none", "operate", "admin"])
             });
             let digits = Field::text(
                 "digits",

@@ -8,7 +8,7 @@ use certus_client::view::node::{
 };
 use certus_client::view::node_state::NodeState;
 use certus_client::view::selection;
-use certus_pki::{Diagnostic, Grant};
+use certus_pki::{Diagnostic, Grant, GroupName};
 use certus_wire::v1;
 
 use super::{certs, connections};
@@ -68,15 +68,19 @@ pub(super) fn row(visit: &Visit, node: &v1::NodeRecord) -> Vec<Cell> {
     let role = format::role(&node.identity);
     let badge = Cell::badge(state.as_str(), tone(state));
     let renew_by = if cert.revoked_at.is_some() { 0 } else { cert.renew_by };
+    let shown = |name: &String| match GroupName::of_dns(name).filter(|_| role == "client") {
+        Some(group) => format!("{}{group}", GroupName::PREFIX),
+        None => name.clone(),
+    };
     vec![
         Cell::node(&node.identity, visit.cluster()),
-        Cell::new(if role == "client" { format!("client ({})", node.grant) } else { role }),
+        Cell::new(if role == "client" { format!("client ({})", node.grant) } else { role.clone() }),
         badge,
         Cell::time(node.connected_since.unwrap_or_default(), visit.now),
         Cell::time(renew_by, visit.now),
         Cell::time(cert.not_after, visit.now),
         Cell::time(node.admitted_at, visit.now),
-        Cell::prose(node.sans.join(", ")),
+        Cell::prose(Vec::from_iter(node.sans.iter().map(shown)).join(", ")),
     ]
 }
 
@@ -135,9 +139,16 @@ pub(super) async fn one(visit: &Visit, name: &str) -> Result<Page, Diagnostic> {
 fn facts(visit: &Visit, detail: &v1::NodeDetail, node: &v1::NodeRecord) -> Vec<(&'static str, Cell)> {
     let mut facts = vec![("SPIFFE ID", Cell::prose(format!("`{}`", node.identity)))];
     facts.extend((!node.sans.is_empty()).then(|| ("SANs", Cell::prose(node.sans.join(", ")))));
-    facts.extend(
-        (node.grant != Grant::None.to_string()).then(|| ("Permission level", Cell::new(&node.grant))),
-    );
+    let groups = format::groups_of(node);
+    facts.extend((!groups.is_empty()).then(|| ("Groups", Cell::prose(groups.join(", ")))));
+    let is_client = format::role(&node.identity) == "client";
+    facts.extend(is_client.then(|| {
+        (
+            "Connections",
+            Cell::new("in the access log").link(address("/access-log", &[("from", &node.identity)])),
+        )
+    }));
+    facts.extend(is_client.then(|| ("Permission level", Cell::new(&node.grant))));
     facts.push(("Joined", Cell::time(node.admitted_at, visit.now)));
     let token = token_of(detail).map(|token| token.to_string());
     facts.extend(

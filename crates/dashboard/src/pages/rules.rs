@@ -41,6 +41,8 @@ pub(super) fn row(visit: &Visit, rule: &v1::AdmissionRule) -> Vec<Cell> {
     };
     let names =
         if rule.names.is_empty() { String::new() } else { format!(", for {}", rule.names.join(", ")) };
+    let groups = Vec::from_iter(rule.groups.iter().map(certus_client::view::join_rule::group_option));
+    let names = if groups.is_empty() { names } else { format!(", in the groups {}", groups.join(", ")) };
     let admitted = rule.admitted.clone().unwrap_or_default();
     vec![
         if rule.by.is_empty() { Cell::mono("--service-account") } else { Cell::new(&rule.name) },

@@ -69,7 +69,12 @@ fn creation(is_admin: bool) -> Form {
     ];
     if is_admin {
         fields.insert(0, Field::choice("role", "For a", "worker", &["client", "manager"]));
-        fields.push(Field::choice("grant", "Permission level of a client", "read", &["operate", "admin"]));
+        fields.push(Field::choice(
+            "grant",
+            "Permission level of a client",
+            "read",
+            &["none", "operate", "admin"],
+        ));
     }
     Form { title: "Create a join token", fields, ..Form::post("/create-token", "Preview", "") }
 }

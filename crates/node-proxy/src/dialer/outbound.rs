@@ -15,6 +15,7 @@ use certus_runtime::net::listen::ConnectionSlot;
 use certus_runtime::report::audit::ConnectionDetails;
 use certus_tls::{Admission, Credentials};
 use certus_transport::postgres;
+use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
@@ -204,7 +205,7 @@ impl Outbound {
                         self.log_break(&call, why, &admission);
                     }
                 }
-                Err(failed) => self.failed_to_open(failed, &shutdown.closing).await,
+                Err(failed) => drop(self.failed_to_open(failed, &shutdown.closing).await),
             }
             if shutdown.closing.is_cancelled() {
                 return;
@@ -218,12 +219,13 @@ impl Outbound {
     }
 
     /// Records that the peer could not be reached, after a probe for another transport, unless `stop` comes first.
-    async fn failed_to_open(&self, (replica, mut why): Failed, stop: &CancellationToken) {
+    async fn failed_to_open(&self, (replica, mut why): Failed, stop: &CancellationToken) -> Diagnostic {
         if let Some(replica) = &replica {
             let probing = Box::pin(replica.dialer.probe_transport(why.clone()));
             why = stop.run_until_cancelled(probing).await.unwrap_or(why);
         }
-        self.failed(replica.as_deref(), why);
+        self.failed(replica.as_deref(), why.clone());
+        why
     }
 
     /// Logs a connection that broke after it was established.
@@ -307,7 +309,7 @@ impl ConnectionHandler for Outbound {
     ) -> impl Future<Output = ()> + Send {
         // Clients of a local port need no authentication.
         slot.authenticated();
-        self.serve(plain, from, slot, shutdown)
+        self.serve(plain, from, slot, shutdown).map(drop)
     }
 }
 
@@ -321,14 +323,14 @@ impl Outbound {
         );
     }
 
-    /// Proxies one client until its connection ends. `_slot` counts it meanwhile.
+    /// Proxies one client until its connection ends. `_slot` counts it meanwhile. Returns why it has failed, if it has.
     pub(crate) async fn serve(
         self: Arc<Self>,
         mut plain: impl AsyncRead + AsyncWrite + Reset + Unpin,
         from: impl Display,
         _slot: impl Sized,
         shutdown: ShutdownSignal,
-    ) {
+    ) -> Option<Diagnostic> {
         // Every end is a reset, unless the relay passes on a clean one.
         plain.reset();
         let name = self.spec.name.as_str();
@@ -337,7 +339,10 @@ impl Outbound {
             if sends_early_data(&self.spec) { EarlyData::read(&mut plain) } else { Ok(EarlyData::default()) };
         let mut early_data = match early_data {
             Ok(early_data) => early_data,
-            Err(error) => return tracing::debug!(name, %from, %error, "a client left at once"),
+            Err(error) => {
+                tracing::debug!(name, %from, %error, "a client left at once");
+                return None;
+            }
         };
         let mut startup = None;
         if self.spec.transport == Transport::Postgres {
@@ -345,13 +350,14 @@ impl Outbound {
                 .ending
                 .run_until_cancelled(timeout(STARTUP_TIMEOUT, postgres::read_startup(&mut plain)));
             let Some(Ok(Ok(read))) = Box::pin(reading).await else {
-                return tracing::debug!(name, %from, "a client sent no startup message of PostgreSQL");
+                tracing::debug!(name, %from, "a client sent no startup message of PostgreSQL");
+                return None;
             };
             startup = Some(read);
         }
         let began = Instant::now();
         let opened = tokio::select! {
-            () = shutdown.ending.cancelled() => return,
+            () = shutdown.ending.cancelled() => return None,
             // Boxed, so that the memory of the handshake is freed before the relay begins.
             opened = Box::pin(self.open(&mut early_data)) => opened,
         };
@@ -361,11 +367,12 @@ impl Outbound {
             Err((replica, why))
                 if replica.as_ref().is_none_or(|one| !can_explain(&one.dialer.spec, &why)) =>
             {
-                return self.failed(replica.as_deref(), why);
+                self.failed(replica.as_deref(), why.clone());
+                return Some(why);
             }
             Err(failed) => {
                 drop(plain);
-                return Box::pin(self.failed_to_open(failed, &shutdown.ending)).await;
+                return Some(Box::pin(self.failed_to_open(failed, &shutdown.ending)).await);
             }
         };
         self.context.metrics.time_proxy_setup(Side::Client, began);
@@ -375,9 +382,10 @@ impl Outbound {
                 Some(Ok(())) => {}
                 Some(Err(why)) => {
                     call.broke(&why);
-                    return self.failed(Some(&call.replica), why);
+                    self.failed(Some(&call.replica), why.clone());
+                    return Some(why);
                 }
-                None => return,
+                None => return None,
             }
         }
         self.count_accepted(&call, &admission);
@@ -390,7 +398,7 @@ impl Outbound {
         let to_client = bytes.to_client;
         self.context.metrics.proxied(Side::Client, ended.is_ok(), to_service, to_client);
         self.report_cut(&call.replica, &admission);
-        match ended {
+        match ended.clone() {
             Ok(how) => tracing::debug!(name, %from, %peer, to_service, to_client, how, "a connection ended"),
             Err(why) => {
                 tracing::debug!(name, %from, to_service, to_client, "bytes of a broken connection");
@@ -399,10 +407,12 @@ impl Outbound {
                     self.count_failed_late(&call.replica, &why, &admission);
                 }
                 if to_client > 0 || is_expected || !is_broken_by_peer(&why) {
-                    return self.log_break(&call, why, &admission);
+                    self.log_break(&call, why, &admission);
+                } else {
+                    Box::pin(self.ended_without_response(&call, why, &admission, &shutdown)).await;
                 }
-                Box::pin(self.ended_without_response(&call, why, &admission, &shutdown)).await;
             }
         }
+        ended.err()
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use certus_pki::UnixTime;
 use certus_pki::defaults::{REPORT_INTERVAL, UNSENT_CALLS_KEPT, UNSENT_CALLS_MAX};
+use certus_pki::{GroupName, Peer, Role, ServiceName};
 use certus_runtime::clock::{duration, jitter};
 use certus_wire::traffic::{bound_sum, hour_of};
 use certus_wire::v1;
@@ -182,6 +183,17 @@ impl Sum {
         bound_sum(&mut sum);
         sum
     }
+}
+
+/// Returns the groups of a client or the services of another caller, with spaces between them.
+pub(crate) fn memberships(caller: &Peer) -> String {
+    match caller.identity.as_ref().is_some_and(|node| node.role == Role::Client) {
+        true => Vec::from_iter(
+            GroupName::all_in(&caller.sans).map(|group| format!("{}{group}", GroupName::PREFIX)),
+        ),
+        false => Vec::from_iter(ServiceName::all_in(&caller.sans).map(|service| service.to_string())),
+    }
+    .join(" ")
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::context::{ALPN, ALPN_CONFIRMED, ALPN_E2E, ProxyContext, node_stops};
 use crate::dial_queue::{DialError, DialQueue};
-use crate::links::calls::{OpenCall, Pair};
+use crate::links::calls::{OpenCall, Pair, memberships};
 use crate::links::lines::Ended;
 use crate::listener::backend::{BackendStream, dials_at_once};
 use crate::listener::health::Health;
@@ -219,8 +219,7 @@ impl Inbound {
         let pair = || {
             // With its own roots, a listener accepts names that the cluster has not vouched for.
             let member = admission.peer().filter(|_| self.spec.tls.material.ca.is_none());
-            let services = member.into_iter().flat_map(|member| ServiceName::all_in(&member.peer.sans));
-            let member_of = Vec::from_iter(services.map(|service| service.to_string())).join(" ");
+            let member_of = member.map(|member| memberships(&member.peer)).unwrap_or_default();
             Pair { caller: peer.to_owned(), member_of, ..self.pair() }
         };
         self.context.calls.accepted(pair, now)

@@ -193,6 +193,14 @@ pub const ACCESS_RULES_MAX: usize = 20_000;
 pub const ACCESS_RULES_PER_SERVICE_MAX: usize = 1_000;
 /// The longest condition of an access rule.
 pub const ACCESS_RULE_CHARS_MAX: usize = 1_000;
+/// The most access grants of a cluster that have not ended.
+pub const ACCESS_GRANTS_MAX: usize = 1_000;
+/// The longest access grant.
+pub const ACCESS_GRANT_MAX: Lifetime = Lifetime::from_days(30);
+/// The most groups of a join rule.
+pub const RULE_GROUPS_MAX: usize = 32;
+/// How often `certus connect` asks a manager for revocations and replicas.
+pub const CONNECT_POLL: Lifetime = Lifetime::from_secs(5);
 /// The most streams of a connection to a manager. A node needs two.
 pub const API_STREAMS_MAX: u32 = 128;
 /// The most concurrent calls of a connection to a manager.
@@ -349,6 +357,10 @@ table! {
     "access rules: of a cluster", ACCESS_RULES_MAX, "fixed", "`apply` compares them all";
     "access rules: of one service", ACCESS_RULES_PER_SERVICE_MAX, "fixed", "a handshake checks each of them";
     "access rules: characters of a condition", ACCESS_RULE_CHARS_MAX, "fixed", "a list of callers counts as one rule for each";
+    "access grants: of a cluster", ACCESS_GRANTS_MAX, "fixed", "those that have ended do not count";
+    "access grants: longest", ACCESS_GRANT_MAX, "fixed", "longer access belongs in the cluster's file";
+    "join rules: groups of one rule", RULE_GROUPS_MAX, "fixed", "each is a SAN in every handshake";
+    "connect: asks for revocations and replicas every", CONNECT_POLL, "fixed", "it has no stream from a manager";
     "listener: connections", LISTENER_CONNECTIONS_MAX, "`limits.connections`", "each needs a second one to its service";
     "listener: streams of a connection", LISTENER_STREAMS_MAX, "`limits.streams`", "h2 and quic";
     "listener: concurrent handshakes", LISTENER_HANDSHAKES_MAX, "`limits.handshakes`", "at the limit, a new one closes the oldest idle one";

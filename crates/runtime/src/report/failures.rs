@@ -71,6 +71,11 @@ impl Failures {
         (kept.last.iter().rev().cloned().collect(), kept.total)
     }
 
+    /// Returns the number of all failures so far.
+    pub fn total(&self) -> u64 {
+        self.kept.lock().total
+    }
+
     /// Returns the audit trail.
     #[doc(hidden)]
     pub fn trail(&self) -> &Trail {

@@ -41,6 +41,17 @@ pub async fn use_features(managers: &Managers, last: Feature) -> Result<(), Stat
     Ok(())
 }
 
+/// Enables the feature that `command` needs, if that is newer than the baseline.
+///
+/// # Errors
+/// As [`use_features`].
+pub async fn use_feature_of(managers: &Managers, command: &Command) -> Result<(), StateError> {
+    match command.feature().filter(|feature| *feature > Feature::LAST_OF_BASELINE) {
+        Some(feature) => use_features(managers, feature).await,
+        None => Ok(()),
+    }
+}
+
 /// Like [`use_features`], but returns false while a manager is older or away.
 pub async fn try_features(managers: &Managers, last: Feature) -> Result<bool, StateError> {
     match use_features(managers, last).await {

@@ -106,6 +106,9 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/Plan", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/Apply", Requirement::Grant(Grant::Admin)),
     ("/certus.v1.Cluster/ListCalls", Requirement::Grant(Grant::Read)),
+    ("/certus.v1.Cluster/GrantAccess", Requirement::Grant(Grant::Admin)),
+    // The answer has only what admits the caller, and the groups that it lacks.
+    ("/certus.v1.Cluster/ListTargets", Requirement::Member),
     ("/certus.v1.Quorum/Replicate", Requirement::Manager),
     ("/certus.v1.Quorum/Snapshot", Requirement::Manager),
     ("/certus.v1.Quorum/Propose", Requirement::Manager),
@@ -151,7 +154,8 @@ pub fn requirement(call: &str) -> Option<Requirement> {
 /// Returns true if `call` changes nothing.
 pub(super) fn only_reads(call: &str) -> bool {
     requirement(call) == Some(Requirement::Grant(Grant::Read))
-        || ["/certus.v1.Cluster/Bundle", "/certus.v1.Cluster/ListManagers"].contains(&call)
+        || ["/certus.v1.Cluster/Bundle", "/certus.v1.Cluster/ListManagers", "/certus.v1.Cluster/ListTargets"]
+            .contains(&call)
 }
 
 /// The handling of a call at a manager that may lack committed entries.
@@ -216,11 +220,21 @@ pub fn decide(call: &str, caller: Option<&CallerRights>) -> Result<(), Diagnosti
             .fact("call", call)
             .fact("not after", not_after));
     }
+    // The stream has the replicas of any service, and the journal.
+    let requirement = match (call, caller.identity.role) {
+        ("/certus.v1.Node/Watch", Role::Client) => Requirement::Grant(Grant::Read),
+        _ => requirement,
+    };
     match (requirement, caller.grant) {
         (Requirement::Certificate, _) => Ok(()),
         (_, None) => Err(refused("an active node of this cluster", "no active node record")),
         (Requirement::Grant(needed), Some(has)) if has < needed => {
             let hint = match caller.identity.role {
+                Role::Client if has == Grant::None => {
+                    format!(
+                        "your login is only for `certus connect`; ask an admin if you need the permission level {needed}"
+                    )
+                }
                 Role::Client => {
                     format!(
                         "ask an admin: certus cluster operators grant {} {needed}; after a login through a join rule, the rule sets the permission level. If no admin is left: certus cluster operators create, on a manager's machine",
@@ -280,6 +294,7 @@ mod tests {
         for (call, requirement) in TABLE {
             for grant in Grant::ALL {
                 let expected = match requirement {
+                    _ if call.ends_with("/Watch") => grant >= Grant::Read,
                     Requirement::Nothing | Requirement::Certificate | Requirement::Member => true,
                     Requirement::Grant(needed) => grant >= *needed,
                     Requirement::Manager | Requirement::ManagerRole => false,

@@ -5,6 +5,7 @@ mod adopted_lists;
 pub(super) mod blocks;
 mod events;
 mod former;
+mod join_tokens;
 mod outlook;
 mod outstanding;
 mod remove;
@@ -19,17 +20,16 @@ mod workloads;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aws_lc_rs::rand::fill;
-use certus_ca::{Command, CreateToken, Reply};
+use certus_ca::{Command, Reply};
 use certus_client::view::gaps;
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Directive, Epoch, Grant, JoinToken, Lifetime, Role, SpiffeId, error_code};
-use certus_server_core::issuing::tokens;
+use certus_pki::{Directive, Epoch, Role, SpiffeId, error_code};
+use certus_server_core::state::features::use_feature_of;
 use certus_server_core::state::replicated_state::StateError;
 use certus_server_public::crl::Supply;
 use certus_wire::rpc::Incoming;
 use certus_wire::v1::rotate_root_request::Step;
-use certus_wire::{epoch_to_wire, parsed, v1};
+use certus_wire::{epoch_to_wire, v1};
 use tonic::{Request, Response, Status};
 use tracing::info;
 
@@ -76,6 +76,14 @@ impl v1::cluster_server::Cluster for Cluster {
 
     async fn list_calls(&self, request: Request<v1::ListCallsRequest>) -> Answer<v1::CallList> {
         self.calls(request.get_ref()).await.map(Response::new)
+    }
+
+    async fn grant_access(&self, request: Request<v1::GrantAccessRequest>) -> Answer<v1::GrantAccessReply> {
+        self.change_grants(request.get_ref(), caller_of(&request)?).await.map(Response::new)
+    }
+
+    async fn list_targets(&self, request: Request<v1::ListTargetsRequest>) -> Answer<v1::TargetList> {
+        self.targets(&request.get_ref().to, &super::peer_of(&request)?.peer).await.map(Response::new)
     }
 
     async fn list_flows(&self, request: Request<v1::ListFlowsRequest>) -> Answer<v1::FlowList> {
@@ -177,37 +185,7 @@ impl v1::cluster_server::Cluster for Cluster {
 
     async fn create_token(&self, request: Request<v1::CreateTokenRequest>) -> Answer<v1::CreateTokenReply> {
         let by = caller_of(&request)?;
-        let (token, mut create) = self.token(by, request.get_ref())?;
-        // A subject gets its names and its grant from a rule.
-        let kept = match request.get_ref().subject {
-            Some(_) => certus_ca::Inheritance::default(),
-            None => tokens::inherit(&self.context.state, &mut create, request.get_ref().keeps_grant)?,
-        };
-        let planned = self.context.state.plan(|view| certus_ca::plan_token(view, &create)).await;
-        planned.map_err(|error| self.refused(&error))?;
-        let role = create.role;
-        if role == certus_pki::Role::Manager {
-            certus_server_core::state::company::require_room_for_issuer(&self.context.state)?;
-        }
-        let id = create.id.as_ref().map_or_else(|| "any".to_owned(), ToString::to_string);
-        let subject = request.into_inner().subject;
-        let has_subject = subject.is_some();
-        let command = match subject {
-            Some(subject) => self.hand_over(create.clone(), subject)?,
-            None => Command::CreateToken(create.clone()),
-        };
-        let reply = self.propose(&command).await?;
-        let Reply::TokenCreated { token: name, expires_at } = reply else { return Err(unexpected_reply()) };
-        let limited = tokens::record_terms(&self.context.state, &create, kept.terms).await;
-        limited.map_err(|error| self.refused(&error))?;
-        info!(token = %name, %role, %id, %expires_at, "token created");
-        Ok(Response::new(v1::CreateTokenReply {
-            token: token.reveal().to_string(),
-            expires_at: expires_at.secs(),
-            has_subject,
-            kept_sans: kept.sans.iter().map(ToString::to_string).collect(),
-            kept_grant: kept.grant.map(|grant| grant.to_string()).unwrap_or_default(),
-        }))
+        self.create_join_token(by, request.into_inner()).await.map(Response::new)
     }
 
     async fn create_service_token(
@@ -478,6 +456,7 @@ impl Cluster {
             if !self.context.state.replica.has_leader() {
                 self.context.managers.require_majority().await?;
             }
+            use_feature_of(&self.context.managers, command).await?;
             self.context.state.propose(command).await
         };
         proposed.await.map_err(|error| self.refused(&error))
@@ -543,43 +522,6 @@ impl Cluster {
             Named::Adopted(cert) => Err(refuse(resolve_name::not_a_node(&cert.name))),
             Named::Service(_) => Err(refuse(resolve_name::not_a_node(name))),
         }
-    }
-
-    /// Returns a new random token that pins the active root, and the command that records it.
-    fn token(
-        &self,
-        by: SpiffeId,
-        request: &v1::CreateTokenRequest,
-    ) -> Result<(JoinToken, CreateToken), Status> {
-        let mut secret = [0; JoinToken::HALF];
-        let no_randomness = |_| {
-            refuse(Diagnostic::new(error_code::UNAVAILABLE, "the system's random number generator failed"))
-        };
-        fill(&mut secret).map_err(no_randomness)?;
-        let root = self.context.state.read(|view| certus_ca::signing_root(view))?;
-        let root = root.ok_or_else(|| refuse(not_initialised()))?.key_hash;
-        let token = JoinToken::new(secret, &root);
-        let malformed = |error: certus_wire::Malformed| refuse(&error);
-        let role: Role = parsed("role", &request.role).map_err(malformed)?;
-        let id = request.id.as_deref().map(|id| parsed("id", id)).transpose().map_err(malformed)?;
-        let sans = request.sans.iter().map(|san| parsed("san", san)).collect::<Result<_, _>>();
-        let grant = match &request.grant[..] {
-            "" => Grant::None,
-            grant => parsed("grant", grant).map_err(malformed)?,
-        };
-        let create = CreateToken {
-            secret_hash: token.secret_hash(),
-            root,
-            role,
-            id,
-            sans: sans.map_err(malformed)?,
-            ttl: Lifetime::from_secs(request.ttl_secs),
-            uses: request.uses,
-            replace: request.replace,
-            grant,
-            by,
-        };
-        Ok((token, create))
     }
 
     fn epoch_at(&self, revision: u64) -> Epoch {

@@ -190,7 +190,7 @@ impl Handles {
             stopping: CancellationToken::new(),
             has_new_issuers: (!has_signed).into(),
             reports: Reports::new(directory.clone()),
-            access_log: crate::access_log::AccessLog::new(dir.path()),
+            access_log: certus_server_core::access_log::AccessLog::new(dir.path()),
             directory,
             metrics_targets,
             fan_out: FanOut::default(),

@@ -168,6 +168,10 @@ pub enum LifeCycleEvent {
     AccessChanged(certus_pki::AccessChange) = 125,
     /// A file was applied, and has changed the rules of this many services.
     FileApplied { services: u64 } = 126,
+    /// Temporary access to a service was granted.
+    AccessGranted(crate::access::AccessGrant) = 127,
+    /// A grant was ended early. Only a refused command lacks the service.
+    AccessRevoked { to: Option<certus_pki::ServiceName>, from: certus_pki::Allow } = 128,
     /// A backup was made.
     BackupMade = 33,
     /// A call was refused before it became a command.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use certus_pki::{Feature, Reason, Role, SpiffeId, UnixTime};
 
 use super::{
-    AddressClaims, BLOCKED_SUBJECTS, BLOCKS, Block, BlockTarget, LOST_IDS, addresses, subjects_with,
+    AddressClaims, BLOCKED_SUBJECTS, BLOCKS, Block, BlockTarget, LOST_IDS, addresses, infers, subjects_with,
 };
 use crate::cluster::replay;
 use crate::history::{History, Tenure, Topic};
@@ -116,7 +116,7 @@ pub fn new_block(
         BlockTarget::Address(address) => (subjects_with(view, address)?, true),
     };
     let is_address = matches!(target, BlockTarget::Address(_));
-    let required = if is_address { AddressClaims::ALL } else { AddressClaims::NONE };
+    let required = if is_address && infers(view)? { AddressClaims::ALL } else { AddressClaims::NONE };
     Ok(Block { target, by, at, reason, message: String::new(), subjects, is_person, required })
 }
 

@@ -54,9 +54,12 @@ pub struct Block {
     /// True if these subjects are people, whom every join rule then refuses. Jobs may share a subject, so other subjects
     /// are refused only by the rules for people.
     pub is_person: bool,
-    /// For an address, the claims that no login may withhold while the block holds. Otherwise empty.
+    /// For an address that was blocked before the feature `safe-defaults`, the claims that it required of logins.
     pub required: AddressClaims,
 }
+
+/// The last byte of an address block that requires no claim.
+const ONLY_COMPARES: u8 = 3;
 
 /// The last byte encodes `is_person` and `required`: only address blocks require claims, and they are always for a person.
 impl Persist for Block {
@@ -68,6 +71,7 @@ impl Persist for Block {
         self.message.write(out);
         self.subjects.write(out);
         match self.required {
+            AddressClaims::NONE if matches!(self.target, BlockTarget::Address(_)) => out.byte(ONLY_COMPARES),
             AddressClaims::NONE | AddressClaims::ALL => self.is_person.write(out),
             some => some.write(out),
         }
@@ -79,6 +83,7 @@ impl Persist for Block {
         let what = "party of a block";
         let (is_person, required) = match (from.byte(what)?, &target) {
             (1, BlockTarget::Address(_)) => (true, AddressClaims::ALL),
+            (ONLY_COMPARES, BlockTarget::Address(_)) => (true, AddressClaims::NONE),
             (tag @ (2 | 4..), BlockTarget::Address(_)) => (true, Persist::read(&mut Reader::new(&[tag]))?),
             (tag @ (0 | 1), _) => (tag == 1, AddressClaims::NONE),
             (actual, _) => return Err(Malformed::UnknownTag { what, actual }),

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use certus_pki::cert::CertificateError;
 use certus_pki::{
     AccessChange, AccessRule, Allow, CertId, Certificate, Change, ClusterName, Delta, Directive, Epoch,
-    ErrorCode, Grant, IssuerRef, KeyType, Lifetime, NodeId, PublicKey, PublicUrl, Reason, Revocation, Role,
-    Root, San, Serial, ServiceName, Sha256, SpiffeId, TokenId, TrustedRoots, UnixTime,
+    ErrorCode, Grant, GroupName, IssuerRef, KeyType, Lifetime, NodeId, PublicKey, PublicUrl, Reason,
+    Revocation, Role, Root, San, Serial, ServiceName, Sha256, SpiffeId, TokenId, TrustedRoots, UnixTime,
 };
 
 use super::{Document, Malformed, Persist, Reader, Times, Writer};
@@ -220,7 +220,7 @@ texts! {
     NodeId, "node id";
     San, "name";
     ServiceName, "service";
-
+    GroupName, "group";
     PublicUrl, "public address";
 }
 

@@ -1,6 +1,6 @@
 //! Reads what a replacement token inherits from the node that it replaces.
 
-use certus_pki::{Grant, Role, San, SpiffeId, UnixTime};
+use certus_pki::{Grant, GroupName, Role, San, SpiffeId, UnixTime};
 
 use super::{NodeState, node};
 use crate::rules::admission;
@@ -33,6 +33,10 @@ pub fn inheritance(view: &dyn View, at: UnixTime, create: &CreateToken) -> Resul
         let limits = roots::name_limits(view, at)?;
         sans.retain(|name| limits.check(name).is_ok());
     }
+    // Like her permission level, a person's groups end with her revocation.
+    if create.role == Role::Client && former.state != NodeState::Active {
+        sans.retain(|name| !matches!(name, San::Dns(name) if name.ends_with(GroupName::DOMAIN)));
+    }
     let may_give = journal::acting_grant(view, &create.by)?;
     if may_give < Grant::Admin {
         terms.leaf_lifetime =
@@ -42,5 +46,7 @@ pub fn inheritance(view: &dyn View, at: UnixTime, create: &CreateToken) -> Resul
         && former.state == NodeState::Active
         && admission(view, &identity)?.is_none()
         && !journal::is_unconfirmed(view, &former)?;
-    Ok(Inheritance { sans, terms, grant: is_lasting.then(|| former.grant.min(may_give)) })
+    // The default level would be more than she had.
+    let is_lowest = create.role == Role::Client && former.grant == Grant::None;
+    Ok(Inheritance { sans, terms, grant: (is_lasting || is_lowest).then(|| former.grant.min(may_give)) })
 }

@@ -1,6 +1,6 @@
 //! Decides which names an external root CA permits.
 
-use certus_pki::{AltName, Certificate, NameConstraints, Role, San, Subject, UnixTime};
+use certus_pki::{AltName, Certificate, GroupName, NameConstraints, Role, San, Subject, UnixTime};
 
 use super::company;
 use crate::decision::{Abort, Refusal};
@@ -27,6 +27,10 @@ impl NameLimits {
     /// # Errors
     /// A CA's name constraints exclude the name.
     pub fn check(&self, name: &San) -> Result<(), Refusal> {
+        // Only nodes read groups, and they trust the cluster's root directly.
+        if matches!(name, San::Dns(name) if GroupName::of_dns(name).is_some()) {
+            return Ok(());
+        }
         self.check_alt_name(&name.clone().into())
     }
 

@@ -67,8 +67,14 @@ pub fn set_rule(
     change_set.put_rule(&record);
     confirm_rule(change_set, &rule.name, &nodes)?;
     suspensions::forget(change_set, rule_credential(&rule.name))?;
-    if known.is_some_and(|known| rule.is_narrower_than(&known.rule)) && change_set.has_safe_defaults()? {
-        reconsider(change_set, &nodes)?;
+    if let Some(RuleRecord { rule: former, .. }) = &known
+        && change_set.has_safe_defaults()?
+    {
+        let lost = Vec::from_iter(rule.groups_lost_from(former));
+        let is_narrower = rule.is_narrower_than(former);
+        let is_concerned =
+            |node: &&NodeRecord| is_narrower || lost.iter().any(|group| group.is_in(&node.sans));
+        reconsider(change_set, &Vec::from_iter(nodes.iter().filter(is_concerned).cloned()))?;
     }
     nodes.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
     for node in nodes.into_iter().filter(|node| node.grant > rule.grant) {
@@ -132,7 +138,6 @@ pub fn remove_rule(
 }
 
 pub fn delete_rule(change_set: &mut ChangeSet<'_>, name: &NodeId) -> Result<(), Abort> {
-    // The admin's `has_all_user_names` statement no longer applies once its rule is deleted.
     if admission_rule(change_set.view, name)?.is_some_and(|record| record.rule.has_all_user_names()) {
         blocks::outdate(change_set, |admission| Ok(admission.rule.as_ref() == Some(name)))?;
     }

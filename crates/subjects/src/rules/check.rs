@@ -1,10 +1,13 @@
 //! Validates a join rule.
 
+use std::collections::BTreeSet;
+
+use certus_pki::defaults::RULE_GROUPS_MAX;
 use certus_pki::escape::shorten;
 use certus_pki::jwt::JwtKeys;
 use certus_pki::{Diagnostic, NodeId, Role, San, error_code, pem};
 
-use super::{AdmissionRule, claims_in, fill};
+use super::{AdmissionRule, Condition, claims_in, fill};
 
 /// The longest text in a rule, apart from its roots and keys.
 const TEXT_BYTES_MAX: usize = 512;
@@ -20,7 +23,7 @@ pub fn check_rule(rule: &AdmissionRule) -> Result<(), Diagnostic> {
         .login
         .iter()
         .flat_map(|login| login.scopes.iter().chain(&login.redirects).chain([&login.client_secret]));
-    let claims = rule.claims.iter().flat_map(|condition| condition.values.iter().chain([&condition.claim]));
+    let claims = conditions(rule).flat_map(|condition| condition.values.iter().chain([&condition.claim]));
     let texts = rule.id.iter().chain(&rule.names).chain(claims).chain(login.clone()).map(String::as_str);
     let mut texts = texts.chain([rule.issuer.as_str(), &rule.audience]);
     if let Some(text) = texts.find(|text| text.len() > TEXT_BYTES_MAX || text.contains(char::is_control)) {
@@ -30,13 +33,14 @@ pub fn check_rule(rule: &AdmissionRule) -> Result<(), Diagnostic> {
             text,
         ));
     }
-    let values = rule.claims.iter().flat_map(|condition| &condition.values).chain(login).count();
+    let values = conditions(rule).flat_map(|condition| &condition.values).chain(login).count();
     if rule.claims.len() > CLAIMS_MAX
         || values > VALUES_MAX
+        || BTreeSet::from_iter(rule.groups.iter().map(|group| &group.name)).len() > RULE_GROUPS_MAX
         || rule.names.len() > San::PER_CERTIFICATE_MAX / 5
     {
         let expected = format!(
-            "at most {CLAIMS_MAX} claims, {VALUES_MAX} values and {} SANs",
+            "at most {CLAIMS_MAX} claims, {VALUES_MAX} values, {RULE_GROUPS_MAX} groups and {} SANs",
             San::PER_CERTIFICATE_MAX / 5
         );
         return Err(invalid("the size", &expected, "more"));
@@ -44,12 +48,19 @@ pub fn check_rule(rule: &AdmissionRule) -> Result<(), Diagnostic> {
     if let Some(name) = rule.names.first().filter(|_| rule.role != Role::Worker) {
         return Err(invalid("a SAN", "none: only workers have SANs", name));
     }
+    if let Some(group) = rule.groups.first().filter(|_| rule.role != Role::Client) {
+        return Err(invalid("a group", "none: only clients have groups", group.name.as_str()));
+    }
     if rule.role != Role::Client && rule.login.is_some() || rule.role != Role::Worker && rule.is_for_pods() {
         return Err(invalid("the role", "client for people, and worker for pods", rule.role.as_str()));
     }
     check_issuer(rule)?;
     check_claims(rule)?;
     check_patterns(rule)
+}
+
+fn conditions(rule: &AdmissionRule) -> impl Iterator<Item = &Condition> {
+    rule.claims.iter().chain(rule.groups.iter().map(|group| &group.condition))
 }
 
 fn invalid(what: &str, expected: &str, actual: &str) -> Diagnostic {
@@ -98,9 +109,7 @@ fn check_issuer(rule: &AdmissionRule) -> Result<(), Diagnostic> {
 fn check_claims(rule: &AdmissionRule) -> Result<(), Diagnostic> {
     let is_malformed =
         |value: &String| value.is_empty() || value.strip_suffix('*').unwrap_or(value).contains('*');
-    match rule
-        .claims
-        .iter()
+    match conditions(rule)
         .find(|condition| condition.claim.is_empty() || condition.values.iter().any(is_malformed))
     {
         Some(one) => Err(invalid(

@@ -1,4 +1,4 @@
-//! The persisted encoding of a join rule. A rule that does not need the feature `rule-options` keeps its original encoding.
+//! The persisted encoding of a join rule. A rule that needs no later feature keeps its original encoding.
 
 use certus_pki::Sha256;
 
@@ -12,6 +12,11 @@ impl Persist for AdmissionRule {
         write_text(self.roots.as_deref(), out);
         write_text(self.keys.as_deref(), out);
         self.audience.write(out);
+        if !self.groups.is_empty() || self.named_address_claims().is_some() {
+            out.byte(GROUPS_FIRST);
+            self.groups.write(out);
+            self.named_address_claims().write(out);
+        }
         write_login(self.login.as_ref(), out);
         self.claims.write(out);
         self.token_lifetime_max.write(out);
@@ -23,13 +28,20 @@ impl Persist for AdmissionRule {
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let (name, issuer) = (Persist::read(from)?, from.text("an issuer")?.into());
+        let (roots, keys, audience) = (read_text(from)?, read_text(from)?, Persist::read(from)?);
+        let (groups, address_claims, login_tag) = match from.byte("a login")? {
+            GROUPS_FIRST => (Persist::read(from)?, Persist::read(from)?, from.byte("a login")?),
+            tag => (Vec::new(), None, tag),
+        };
         Ok(AdmissionRule {
-            name: Persist::read(from)?,
-            issuer: from.text("an issuer")?.into(),
-            roots: read_text(from)?,
-            keys: read_text(from)?,
-            audience: Persist::read(from)?,
-            login: read_login(from)?,
+            name,
+            issuer,
+            roots,
+            keys,
+            audience,
+            groups,
+            login: read_login(login_tag, from)?.map(|login| Login { address_claims, ..login }),
             claims: Persist::read(from)?,
             token_lifetime_max: Persist::read(from)?,
             role: Persist::read(from)?,
@@ -74,6 +86,9 @@ const LOGIN_WITH_REDIRECTS: u8 = 2;
 
 const LOGIN_WITH_ALL_USER_NAMES: u8 = 3;
 
+/// The groups and the address claims follow, and then the login with its own tag.
+const GROUPS_FIRST: u8 = 4;
+
 /// An empty string encodes `None`.
 fn write_text(text: Option<&str>, out: &mut Writer) {
     out.bytes(text.unwrap_or_default().as_bytes());
@@ -84,7 +99,7 @@ fn read_text(from: &mut Reader<'_>) -> Result<Option<String>, Malformed> {
 }
 
 fn write_login(login: Option<&Login>, out: &mut Writer) {
-    let Some(Login { client_secret, scopes, redirects, has_all_user_names }) = login else {
+    let Some(Login { client_secret, scopes, redirects, has_all_user_names, .. }) = login else {
         return out.byte(NO_LOGIN);
     };
     let tag = match (has_all_user_names, redirects.is_empty()) {
@@ -100,13 +115,14 @@ fn write_login(login: Option<&Login>, out: &mut Writer) {
     }
 }
 
-fn read_login(from: &mut Reader<'_>) -> Result<Option<Login>, Malformed> {
-    match from.byte("a login")? {
+fn read_login(tag: u8, from: &mut Reader<'_>) -> Result<Option<Login>, Malformed> {
+    match tag {
         NO_LOGIN => Ok(None),
-        tag @ (LOGIN | LOGIN_WITH_REDIRECTS | LOGIN_WITH_ALL_USER_NAMES) => Ok(Some(Login {
+        LOGIN | LOGIN_WITH_REDIRECTS | LOGIN_WITH_ALL_USER_NAMES => Ok(Some(Login {
             client_secret: Persist::read(from)?,
             scopes: Persist::read(from)?,
             redirects: if tag == LOGIN { Vec::new() } else { Persist::read(from)? },
+            address_claims: None,
             has_all_user_names: tag == LOGIN_WITH_ALL_USER_NAMES,
         })),
         actual => Err(Malformed::UnknownTag { what: "login", actual }),

@@ -1,9 +1,11 @@
 //! Compares the claims of a JWT with a join rule, and derives a node's id and SANs from them.
 
-use certus_pki::jwt::TokenClaims;
-use certus_pki::{Lifetime, NodeId, San, Sha256, UnixTime};
+use std::collections::BTreeSet;
 
-use super::{AdmissionRule, Condition, STEM_CHARS_MAX, new_id, stem_of};
+use certus_pki::jwt::TokenClaims;
+use certus_pki::{GroupName, Lifetime, NodeId, San, Sha256, UnixTime};
+
+use super::{AdmissionRule, Condition, GroupMapping, STEM_CHARS_MAX, new_id, stem_of};
 
 /// A claim that prevents a rule from accepting a JWT.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +24,7 @@ pub struct Granted {
     pub id: NodeId,
     /// True for a shared rule.
     pub is_shared: bool,
-    /// The node's DNS names and addresses.
+    /// A worker's DNS names and addresses, or the SANs of a client's groups.
     pub names: Vec<San>,
 }
 
@@ -46,7 +48,7 @@ impl Granted {
 const HASH_DIGITS: usize = 16;
 
 /// The claim that tells whether the identity provider has checked `email`. Many providers let users type any address.
-const EMAIL_VERIFIED: &str = "email_verified";
+pub(super) const EMAIL_VERIFIED: &str = "email_verified";
 
 /// Returns what `rule` gives for a JWT with these claims, or all differences. `pod` is the id of a pod, whose
 /// audience the caller has checked.
@@ -90,7 +92,7 @@ pub fn match_rule(
     let mut used = rule.claims.iter().map(|condition| condition.claim.as_str()).chain(claims_in(pattern));
     let verified = used.any(is_email).then(|| Condition::new(EMAIL_VERIFIED, "true"));
     for condition in rule.claims.iter().chain(&verified) {
-        if !claims.values(&condition.claim).iter().any(|value| condition.allows(value)) {
+        if !holds(condition, claims) {
             differences.push(differs(&condition.claim, &condition.expected()));
         }
     }
@@ -99,7 +101,7 @@ pub fn match_rule(
         .map_or_else(|| id_of(pattern, claims), Ok)
         .map_err(|claim| differs(claim, "one value for the id"));
     differences.extend(id.clone().err());
-    let mut names = Vec::new();
+    let mut names = groups_of(rule, claims);
     for pattern in &rule.names {
         match name_of(pattern, claims) {
             Ok(name) => names.push(name),
@@ -112,6 +114,19 @@ pub fn match_rule(
         Ok(id) if differences.is_empty() => Ok(Granted { id, is_shared: rule.is_shared(), names }),
         _ => Err(differences),
     }
+}
+
+fn holds(condition: &Condition, claims: &TokenClaims) -> bool {
+    claims.values(&condition.claim).iter().any(|value| condition.allows(value))
+}
+
+/// Returns the SANs of the groups that `rule` gives for these claims.
+fn groups_of(rule: &AdmissionRule, claims: &TokenClaims) -> Vec<San> {
+    let is_verified = holds(&Condition::new(EMAIL_VERIFIED, "true"), claims);
+    let given = rule.groups.iter().filter(|GroupMapping { condition, .. }| {
+        holds(condition, claims) && (is_verified || !is_email(&condition.claim))
+    });
+    BTreeSet::from_iter(given.map(|group| &group.name)).into_iter().map(GroupName::san).collect()
 }
 
 /// Returns true if the JWT names another OIDC client, which may add `client` to its audience (OpenID Connect Core 3.1.3.7).

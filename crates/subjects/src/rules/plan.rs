@@ -1,10 +1,11 @@
 //! Plans the certificate of a node whose JWT matches a join rule.
 
 use certus_pki::{
-    CertId, Feature, Grant, LeafPlan, NodeId, PublicKey, Role, San, Sha256, SpiffeId, UnixTime, defaults,
+    CertId, Feature, Grant, GroupName, LeafPlan, NodeId, PublicKey, Role, San, Sha256, SpiffeId, UnixTime,
+    defaults,
 };
 
-use super::{Admission, TokenSubject, USED_TOKENS, UsedToken, admission_rule, blocked_clients};
+use super::{Admission, TokenSubject, USED_TOKENS, UsedToken, admission_rule, revoked_clients};
 use crate::blocks::{self, Block, Consent, TokenUsers};
 use crate::cluster::{self, ClusterState, replay};
 use crate::decision::{
@@ -254,9 +255,13 @@ fn former(
     let node = holder.identity.clone();
     let refusal = match (holder.state, known) {
         (NodeState::Active, Some(known)) => {
-            // An older certificate of a client must not gain the grant of another rule.
+            // An older certificate of a client must not gain the grant of another rule, nor keep a group that she has lost.
             let continues = match node.role {
-                Role::Client => known.rule == admission.rule && holder.grant >= grant,
+                Role::Client => {
+                    known.rule == admission.rule
+                        && holder.grant >= grant
+                        && GroupName::all_in(&holder.sans).all(|group| group.is_in(&request.names))
+                }
                 _ => request.from.is_some(),
             };
             return Ok((if continues { Former::Continues(holder) } else { Former::Replaced(holder) }, None));
@@ -285,7 +290,7 @@ fn former(
 /// may share a subject, so only their ids are blocked.
 fn other_blocks(consent: Consent<'_>, request: &RuleRequest) -> Result<Vec<(SpiffeId, TokenRecord)>, Abort> {
     let mut released = Vec::new();
-    for (node, since) in blocked_clients(consent.view, &request.subject)? {
+    for (node, since) in revoked_clients(consent.view, &request.subject)? {
         if node != request.node {
             let token = consent
                 .to_replace(&node)?

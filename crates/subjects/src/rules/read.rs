@@ -37,7 +37,7 @@ pub fn admitted(view: &dyn View) -> Result<Vec<(NodeRecord, Admission)>, StoreEr
 }
 
 /// Returns the blocked clients that `subject` was enrolled as, each with the time of its revocation.
-pub(super) fn blocked_clients(
+pub(super) fn revoked_clients(
     view: &dyn View,
     subject: &TokenSubject,
 ) -> Result<Vec<(SpiffeId, certus_pki::UnixTime)>, StoreError> {

@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use certus_pki::jwt::{JwtKey, JwtKeys};
-use certus_pki::{Feature, Grant, Lifetime, NodeId, Role, Sha256, SpiffeId, UnixTime, defaults, escape};
+use certus_pki::{
+    Feature, Grant, GroupName, Lifetime, NodeId, Role, Sha256, SpiffeId, UnixTime, defaults, escape,
+};
 
+use crate::blocks::AddressClaims;
 use crate::cluster::ClusterState;
 use crate::format::Persist;
 
@@ -35,6 +38,8 @@ pub struct AdmissionRule {
     pub id: Option<String>,
     /// The patterns of a worker's DNS names and addresses.
     pub names: Vec<String>,
+    /// The groups of a client. A group may have several entries, of which one must match.
+    pub groups: Vec<GroupMapping>,
     /// The lifetime of certificates; `None` for the default.
     pub lifetime: Option<Lifetime>,
 }
@@ -103,6 +108,13 @@ impl Condition {
     }
 }
 
+/// A group, and the claim that gives it.
+#[derive(Clone, Debug, PartialEq, Eq, Persist)]
+pub struct GroupMapping {
+    pub name: GroupName,
+    pub condition: Condition,
+}
+
 /// What `certus login --sso` needs besides the issuer and the client id. Everybody may read these settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Login {
@@ -112,7 +124,10 @@ pub struct Login {
     pub scopes: Vec<String>,
     /// The redirect URIs to try in turn; empty for the default.
     pub redirects: Vec<String>,
-    /// True if an admin states that no other client or scope gets a user name that these logins lack.
+    /// The claims with the person's e-mail address, which each login must have; `None` for the
+    /// [default](crate::blocks::address_claims).
+    pub address_claims: Option<AddressClaims>,
+    /// Read only in the replay of logs from before the feature `safe-defaults`.
     pub has_all_user_names: bool,
 }
 
@@ -157,6 +172,22 @@ impl AdmissionRule {
     /// The suffix of the id pattern if many nodes share a subject. Each node has its own text in place of `*`.
     pub const SHARED: &str = "_*";
 
+    /// Returns the address claims that the rule names itself.
+    pub fn named_address_claims(&self) -> Option<AddressClaims> {
+        self.login.as_ref()?.address_claims
+    }
+
+    /// Returns the groups that some subject may have by `former`, and not by this rule.
+    pub(crate) fn groups_lost_from<'a>(
+        &self,
+        former: &'a AdmissionRule,
+    ) -> impl Iterator<Item = &'a GroupName> {
+        let is_kept = |old: &GroupMapping| {
+            self.groups.iter().any(|new| new.name == old.name && new.condition.includes(&old.condition))
+        };
+        former.groups.iter().filter(move |old| !is_kept(old)).map(|old| &old.name)
+    }
+
     /// Returns the id of the rule with this name, for a [`Credential`](crate::suspensions::Credential).
     pub fn id_of(name: &NodeId) -> Sha256 {
         Sha256::of(name.as_str().as_bytes())
@@ -174,6 +205,10 @@ impl AdmissionRule {
 
     /// Returns the feature without which a manager cannot read or enforce this rule.
     pub fn feature(&self) -> Feature {
+        let has_no_grant = self.role == Role::Client && self.grant == Grant::None;
+        if has_no_grant || !self.groups.is_empty() || self.named_address_claims().is_some() {
+            return Feature::SafeDefaults;
+        }
         let has_options = self.is_shared()
             || self.claims.iter().any(|condition| condition.values.len() > 1)
             || self
@@ -201,17 +236,22 @@ impl AdmissionRule {
                 .iter()
                 .all(|condition| former.claims.iter().any(|other| condition.includes(other)))
             || !former.names.iter().all(|name| self.names.contains(name))
+            || self.named_address_claims().is_some_and(|claims| {
+                !former.named_address_claims().unwrap_or(AddressClaims::EMAIL).covers(claims)
+            })
     }
 
     /// Returns true if this rule evidently accepts every JWT that `other` accepts, and grants at least as much.
     pub(crate) fn includes(&self, other: &AdmissionRule, cluster: &ClusterState) -> bool {
-        let AdmissionRule { keys, claims, token_lifetime_max, grant, names, lifetime, .. } = other.clone();
+        let AdmissionRule { keys, claims, token_lifetime_max, grant, names, groups, lifetime, .. } =
+            other.clone();
         // Redirect URIs grant nothing.
         let redirects = other.login.iter().flat_map(|login| login.redirects.clone()).collect();
         let has_all_user_names = self.has_all_user_names() && other.has_all_user_names();
         let login = self.login.clone().map(|login| Login { redirects, has_all_user_names, ..login });
         self.claims.iter().all(|condition| claims.iter().any(|other| condition.includes(other)))
             && names.iter().all(|name| self.names.contains(name))
+            && self.groups_lost_from(other).next().is_none()
             && self.token_lifetime_max >= token_lifetime_max
             && self.grant >= grant
             && (self.keys == keys
@@ -225,6 +265,7 @@ impl AdmissionRule {
                     token_lifetime_max,
                     grant,
                     names,
+                    groups,
                     lifetime,
                     ..self.clone()
                 }

@@ -4,7 +4,10 @@ use base64ct::{Base64UrlUnpadded, Encoding};
 use certus_pki::jwt::TokenClaims;
 use certus_pki::{Grant, Role, San, Sha256, UnixTime, defaults};
 
-use super::{AdmissionRule, Condition, Granted, addresses_in, check_rule, claims_shown, match_rule};
+use super::{
+    AdmissionRule, Condition, Granted, GroupMapping, addresses_in, check_rule, match_rule, missing_claims,
+};
+use crate::blocks::AddressClaims;
 
 pub(super) const NOW: UnixTime = UnixTime::from_secs(1_800_000_000);
 
@@ -29,6 +32,7 @@ pub(super) fn rule(claims: &[(&str, &str)], id: &str) -> AdmissionRule {
         grant: Grant::None,
         id: Some(id.into()),
         names: Vec::new(),
+        groups: Vec::new(),
         lifetime: None,
     }
 }
@@ -176,27 +180,43 @@ fn a_malformed_rule_is_refused() {
 }
 
 #[test]
-fn a_login_shows_the_claims_that_it_has_or_that_userinfo_has_denied() {
-    const ALL: &str = "email preferred_username upn";
-    // The claims, and those that are shown without and with a response of UserInfo for all scopes.
-    for (more, alone, proven) in [
-        (r#""email":"ann@example.org""#, "email", ALL),
-        (r#""email":"ann@example.org","upn":"""#, "email", ALL),
-        (r#""email":"ann@example.org","preferred_username":"ann""#, "email preferred_username", ALL),
-        (
-            r#""email":"ann@example.org","preferred_username":"ann","tid":"t""#,
-            "email preferred_username",
-            ALL,
-        ),
-        (r#""email":"ann@example.org","preferred_username":"ann","tid":"t","uti":"u""#, ALL, ALL),
-        (r#""email":"ann@example.org","tid":"t","uti":"u""#, "email", ALL),
-        (r#""upn":"a1@example.org""#, "upn", ALL),
-        (r#""email":"ann","preferred_username":"ann""#, "preferred_username", "preferred_username"),
-        (r#""email":"""#, "", ""),
+fn a_login_lacks_an_email_that_is_no_address_or_unverified() {
+    for (more, expected) in [
+        (r#""email":"ann@example.org","email_verified":true,"upn":"ann""#, "preferred_username"),
+        (r#""email":"ann@example.org","preferred_username":"ann""#, "upn"),
+        (r#""email":"ann@example.org","email_verified":false,"upn":"ann","preferred_username":"a""#, "email"),
+        (r#""email":"ann","upn":"","preferred_username":"a""#, "email upn"),
     ] {
-        let shown = [false, true].map(|has_all| claims_shown(&claims(more), has_all).names().join(" "));
-        assert_eq!(shown, [alone, proven], "{more}");
+        assert_eq!(missing_claims(&claims(more), AddressClaims::ALL).names().join(" "), expected, "{more}");
     }
+}
+
+#[test]
+fn a_client_gets_each_group_whose_claim_matches() {
+    let group = |(name, claim, value): (&str, &str, &str)| GroupMapping {
+        name: name.parse().unwrap(),
+        condition: Condition::new(claim, value),
+    };
+    let groups = [("dba", "groups", "db-*"), ("dba", "groups", "root"), ("boss", "email", "ann@example.org")];
+    let rule = AdmissionRule { role: Role::Client, groups: groups.map(group).into(), ..rule(&[], "{sub}") };
+    check_rule(&rule).unwrap();
+    for (more, expected) in [
+        (r#""groups":["db-admins","root"]"#, &["dba.group.invalid"][..]),
+        (r#""groups":["dev"],"email":"ann@example.org""#, &[]),
+        (
+            r#""groups":"root","email":"ann@example.org","email_verified":true"#,
+            &["boss.group.invalid", "dba.group.invalid"],
+        ),
+    ] {
+        assert_eq!(
+            Vec::from_iter(matched(&rule, more).unwrap().names.iter().map(San::to_string)),
+            expected,
+            "{more}"
+        );
+    }
+    check_rule(&AdmissionRule { role: Role::Worker, ..rule.clone() }).unwrap_err();
+    let many = (0..33).map(|number| group((&format!("g{number}"), "groups", "a"))).collect();
+    check_rule(&AdmissionRule { groups: many, ..rule }).unwrap_err();
 }
 
 #[test]

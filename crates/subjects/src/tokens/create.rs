@@ -40,6 +40,13 @@ pub struct CreateToken {
     pub by: SpiffeId,
 }
 
+impl CreateToken {
+    /// Returns true if it enrols a client with the permission level `none`, whom 0.1.0 would not revoke after a compromise.
+    pub fn is_for_client_without_grant(&self) -> bool {
+        self.role == Role::Client && self.grant == Grant::None
+    }
+}
+
 /// The properties of a new EAB token.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct CreateServiceToken {

@@ -11,6 +11,9 @@ impl LifeCycleCommand {
         match self {
             // The proposer is the only manager that remains, so the command itself enables the feature.
             LifeCycleCommand::BeginGeneration(_) => None,
+            LifeCycleCommand::Readmit(create) if create.is_for_client_without_grant() => {
+                Some(Feature::SafeDefaults)
+            }
             LifeCycleCommand::SetTermsAndRanges { .. } => Some(Feature::OtherPrograms),
             LifeCycleCommand::SetNodeSubject { .. } => Some(Feature::GrantedNames),
             LifeCycleCommand::SetWebhook { .. } => Some(Feature::Reports),
@@ -44,6 +47,8 @@ impl LifeCycleCommand {
             LifeCycleCommand::ConfirmRenewal { .. }
             | LifeCycleCommand::ConfirmKeyDeletion { .. }
             | LifeCycleCommand::Apply { .. }
+            | LifeCycleCommand::GrantAccess { .. }
+            | LifeCycleCommand::RevokeAccess { .. }
             | LifeCycleCommand::Archive { .. }
             | LifeCycleCommand::ShareIssuerKey { .. }
             | LifeCycleCommand::DistrustIssuer { .. } => Some(Feature::SafeDefaults),
@@ -111,6 +116,8 @@ impl LifeCycleCommand {
             | LifeCycleCommand::ConfirmRenewal { by, .. }
             | LifeCycleCommand::ConfirmKeyDeletion { by, .. }
             | LifeCycleCommand::Apply { by, .. }
+            | LifeCycleCommand::GrantAccess { by, .. }
+            | LifeCycleCommand::RevokeAccess { by, .. }
             | LifeCycleCommand::Archive { by, .. }
             | LifeCycleCommand::ShareIssuerKey { by, .. }
             | LifeCycleCommand::DistrustIssuer { by, .. }

@@ -33,6 +33,7 @@ pub(super) fn rule(name: &str, role: Role, grant: Grant) -> AdmissionRule {
         grant,
         id: Some("{sub}".into()),
         names: Vec::new(),
+        groups: Vec::new(),
         lifetime: Some(HOUR),
     }
 }

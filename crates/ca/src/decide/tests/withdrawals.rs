@@ -2,6 +2,7 @@
 //! the property that nobody else gets in.
 
 mod addresses;
+mod people;
 mod restored_operators;
 mod restored_rules;
 mod restored_tokens;

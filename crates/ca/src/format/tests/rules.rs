@@ -18,7 +18,7 @@ use crate::tests::{id, manager, operator, worker};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/rules.hex");
 
-fn rule() -> AdmissionRule {
+pub(super) fn rule() -> AdmissionRule {
     AdmissionRule {
         name: id("ci"),
         issuer: "issuer".into(),
@@ -29,6 +29,7 @@ fn rule() -> AdmissionRule {
             client_secret: "secret".into(),
             scopes: vec!["email".into()],
             redirects: Vec::new(),
+            address_claims: None,
             has_all_user_names: false,
         }),
         claims: vec![Condition::new("groups", "ops")],
@@ -37,6 +38,7 @@ fn rule() -> AdmissionRule {
         grant: Grant::Operate,
         id: Some("{email}".into()),
         names: vec!["{host}.internal".into()],
+        groups: Vec::new(),
         lifetime: Some(Lifetime::from_hours(1)),
     }
 }

@@ -60,6 +60,18 @@ fn the_encodings_have_not_changed() {
     let source = || NameSource { client: client(), claims: AddressClaims::UPN, is_presumed: true };
     let absence = || Absence { client: client(), claims: AddressClaims::UPN };
     let withdrawal = Withdrawal::UserNames { source: source() };
+    let grant = certus_subjects::access::NewGrant {
+        to: "db".parse().unwrap(),
+        from: "group:dba".parse().unwrap(),
+        lifetime: certus_pki::Lifetime::from_hours(2),
+        reason: "INC-4711".to_owned(),
+    };
+    let mut with_groups = super::rules::rule();
+    with_groups.groups.push(crate::GroupMapping {
+        name: "dba".parse().unwrap(),
+        condition: crate::Condition::new("groups", "db"),
+    });
+    with_groups.login.as_mut().unwrap().address_claims = Some(AddressClaims::UPN);
     let today = [
         checked("block-row", &block),
         checked("addresses-row", &Addresses { subject: subject(), all: texts() }),
@@ -192,6 +204,24 @@ fn the_encodings_have_not_changed() {
         ),
         event("access-changed", LifeCycleEvent::AccessChanged(access.clone())),
         event("file-applied", LifeCycleEvent::FileApplied { services: 1 }),
+        command("grant-access", LifeCycleCommand::GrantAccess { grant: grant.clone(), by: operator() }),
+        command(
+            "revoke-access",
+            LifeCycleCommand::RevokeAccess { from: grant.from.clone(), to: None, by: operator() },
+        ),
+        event("access-granted", LifeCycleEvent::AccessGranted(grant.starting(at, &operator()))),
+        event(
+            "access-revoked",
+            LifeCycleEvent::AccessRevoked { to: Some(grant.to.clone()), from: grant.from.clone() },
+        ),
+        checked(
+            "grants-row",
+            &certus_subjects::access::ServiceGrants { grants: vec![grant.starting(at, &operator())] },
+        ),
+        command(
+            "rule-with-groups",
+            LifeCycleCommand::SetRule { rule: with_groups, replace: false, by: operator() },
+        ),
         checked("applied-row", &Applied { epoch, at, by: operator() }),
         checked("access-row", &ServiceAccess { service: access.service, rules: access.added }),
     ]

@@ -94,7 +94,9 @@ impl Comparison<'_> {
         let implied = if is_migrated { Vec::new() } else { blocks::implied_blocks(self.before, self.now)? };
         for (row, _) in self.after.written(BLOCKS.span()) {
             let (was, is) = (row.get(self.before)?, row.get(self.after)?);
-            if let Some(block) = &is {
+            if let Some(block) = &is
+                && blocks::infers(self.after)?
+            {
                 if matches!(block.target, BlockTarget::Address(_)) && block.reason == Reason::KeyCompromise {
                     for node in blocks::authors_without_address(self.before, block)? {
                         self.report.add(Subject::Block, Outcome::StillOpen, &node.id, self.now);

@@ -151,19 +151,7 @@ impl Cluster {
     /// Records the address in a party's token, as a manager does before it plans.
     pub(super) fn show_token(&mut self, n: usize) {
         let (subject, addresses, by) = (subject(n), vec![address(n)], self.world.keeper());
-        self.apply(LifeCycleCommand::RecordAddresses { subject: subject.clone(), addresses, by: by.clone() })
-            .unwrap();
-        self.apply(LifeCycleCommand::RecordLogin {
-            absence: certus_ca::Absence {
-                client: certus_ca::LoginClient::default(),
-                claims: certus_ca::AddressClaims::NONE,
-            },
-            subject,
-            shown: certus_ca::AddressClaims::ALL,
-            by_claim: vec![address(n)],
-            by,
-        })
-        .unwrap();
+        self.apply(LifeCycleCommand::RecordAddresses { subject, addresses, by }).unwrap();
     }
 
     /// Goes through a door, if it is open. What the party gets opens further doors.
@@ -243,14 +231,17 @@ impl Cluster {
             _ => unreachable!("{door:?} gives no certificate of a node"),
         };
         let name = rule(NODES[n].rule?).name;
-        let version = certus_ca::admission_rule(view, &name).unwrap()?.version;
+        let certus_ca::RuleRecord { version, rule, .. } = certus_ca::admission_rule(view, &name).unwrap()?;
         let request = RuleRequest {
             rule: Some((name, version)),
             subject: subject(n),
             token: public_key.hash(),
             token_expires_at: planned_at.plus(Lifetime::from_minutes(5)),
             node: node(n),
-            names: names_of(NODES[n].role),
+            names: names_of(NODES[n].role)
+                .into_iter()
+                .chain(rule.groups.iter().map(|group| group.name.san()))
+                .collect(),
             public_key,
             from,
         };

@@ -64,9 +64,13 @@ pub(super) fn rule(number: usize) -> AdmissionRule {
         claims: vec![certus_ca::Condition::new("team", name)],
         token_lifetime_max: defaults::RULE_TOKEN_LIFETIME_MAX,
         role,
-        grant: if role == Role::Client { Grant::Admin } else { Grant::None },
+        grant: if role == Role::Client && name != "ci" { Grant::Admin } else { Grant::None },
         id: Some("{name}".to_owned()),
         names: Vec::new(),
+        groups: Vec::from_iter((role == Role::Client).then(|| certus_ca::GroupMapping {
+            name: "dba".parse().unwrap(),
+            condition: certus_ca::Condition::new("team", name),
+        })),
         lifetime: Some(HOUR),
     }
 }
@@ -118,7 +122,7 @@ pub(super) enum Event {
     Demote(usize),
     /// Gives a token a shorter lifetime, and takes its names away if the number is odd.
     NarrowToken(usize),
-    /// Gives a rule a shorter lifetime and a lower grant.
+    /// Gives a rule a shorter lifetime, a lower grant and no group.
     NarrowRule(usize),
     Root(RootEvent),
 }
@@ -268,7 +272,8 @@ impl Cluster {
             Event::NarrowRule(number) => {
                 lets_back = Some(format!("admission_rule {}", RULES[number]));
                 let (grant, lifetime) = (rule(number).grant.min(Grant::Read), Some(Lifetime::from_minutes(30)));
-                LifeCycleCommand::SetRule { rule: AdmissionRule { grant, lifetime, ..rule(number) }, replace: true, by }.into()
+                withdraws = self.client_certs(|n, cert, leaf| NODES[n].rule == Some(number) && self.is_by_rule(cert) && !leaf.sans.is_empty());
+                LifeCycleCommand::SetRule { rule: AdmissionRule { grant, lifetime, groups: Vec::new(), ..rule(number) }, replace: true, by }.into()
             }
             Event::Demote(n) => Command::SetGrant { node: node(n), grant: Grant::Read, by },
             Event::NarrowToken(place) => {
@@ -327,7 +332,8 @@ impl Cluster {
             Event::ManagerStolen => {
                 let node = self.join_manager();
                 let name = format!("manager/{}", node.id);
-                return self.report(Command::RemoveManager { node, compromised: true, by }, Some(name));
+                (withdraws, incident) = (self.client_certs(|_, _, _| true), Some(name));
+                Command::RemoveManager { node, compromised: true, by }
             }
             Event::ConfirmLate => LifeCycleCommand::ConfirmRules { unchanged_since: self.world.now(), by }.into(),
             Event::Confirm => return self.confirm(None),
@@ -357,6 +363,21 @@ impl Cluster {
             lets_back.into_iter().for_each(|name| self.ledger.let_back(&name));
         }
         is_done
+    }
+
+    /// Returns the names of the chosen certificates of clients.
+    fn client_certs(
+        &self,
+        is_chosen: impl Fn(usize, &certus_pki::CertId, &certus_pki::Certificate) -> bool,
+    ) -> Vec<String> {
+        let name = |door: &Door| match door {
+            Door::Handshake(n, cert, chain) if NODES[*n].role == Role::Client => {
+                let leaf = certus_pki::Certificate::from_der(&chain.0[0]).unwrap();
+                is_chosen(*n, cert, &leaf).then(|| format!("certificate {}", cert.serial))
+            }
+            _ => None,
+        };
+        self.doors.iter().filter_map(name).collect()
     }
 
     fn pick<T>(&self, place: usize, of: impl Fn(&Door) -> Option<T>) -> Option<T> {

@@ -7,9 +7,10 @@ use certus_cli::context::{Context, login_url};
 use certus_cli::files::read_text_file;
 use certus_cli::output::terminal::Exit;
 use certus_client::operator::ManagerClient;
-use certus_client::view::join_rule::{KUBERNETES, whom};
+use certus_client::view::join_rule::{KUBERNETES, group_option, whom};
+use certus_pki::diagnostic::in_shell;
 use certus_pki::jwt::ServiceAccount;
-use certus_pki::{Diagnostic, Grant, Lifetime, ServiceName, error_code};
+use certus_pki::{Diagnostic, Grant, GroupName, Lifetime, ServiceName, error_code};
 use certus_server::api::reach_of;
 use certus_server::{AdmissionRule, Reach};
 use certus_wire::{REVIEW_CLAIM, v1};
@@ -63,6 +64,23 @@ async fn set(
             );
             return Err(Diagnostic::new(error_code::USAGE, message).hint("add --grant GRANT"));
         }
+        let lost = unnamed_groups(former, args).filter(|group| !rule.groups.contains(group));
+        let options = Vec::from_iter(lost.map(|group| format!("--group {}", in_shell(&group_option(group)))));
+        if rule.role == former.role && !options.is_empty() {
+            let message = "the changed rule matches other users, so it does not keep its groups";
+            let hint = match former.for_people && !rule.for_people {
+                true => format!("add --client-id {}", in_shell(&former.audience)),
+                false => format!("add {}, or --remove-group NAME", options.join(" ")),
+            };
+            return Err(Diagnostic::new(error_code::USAGE, message).hint(hint));
+        }
+    }
+    let has = |name: &GroupName| {
+        former.is_some_and(|former| former.groups.iter().any(|group| group.name == name.as_str()))
+    };
+    if let Some(name) = args.remove_group.iter().find(|name| !has(name)) {
+        let message = format!("the join rule {} has no group {name}", rule.name);
+        return Err(Diagnostic::new(error_code::USAGE, message).hint("certus admit list"));
     }
     let request = v1::SetRuleRequest { rule: Some(rule.clone()), replace, force };
     let doubt = (reach_of(&request, managers.cluster())? == Reach::Unknown).then(|| whom(&rule));
@@ -79,7 +97,16 @@ async fn set(
         context.terminal.note(&doubt);
     }
     note_surprises(context, &rule);
-    super::scopes::note_changes(context, managers, &before).await;
+    if let Some(former) =
+        former.filter(|former| former.groups.iter().any(|group| !rule.groups.contains(group)))
+    {
+        let lost =
+            former.groups.iter().filter(|group| !rule.groups.contains(group)).map(|group| group.name.clone());
+        context.terminal.note(&format!(
+            "the logins with these groups are revoked, except your own: {}",
+            Vec::from_iter(std::collections::BTreeSet::from_iter(lost)).join(", ")
+        ));
+    }
     if held.contains(&rule.name) && rule.grant == Grant::Admin.to_string() {
         context.terminal.note(
             "this confirms the rule after the restore: its admins get the permission \
@@ -94,10 +121,12 @@ async fn set(
     let url = url.unwrap_or_else(|| "certus://HOST:PORT#PIN".to_owned());
     let source = match &rule.audience {
         usual if *usual == managers.cluster().uri() => "--oidc SOURCE".to_owned(),
-        other => format!("--oidc SOURCE --oidc-audience {}", certus_pki::diagnostic::in_shell(other)),
+        other => format!("--oidc SOURCE --oidc-audience {}", in_shell(other)),
     };
+    let has_rival = before.iter().any(|other| other.for_people && other.name != rule.name);
     let next = match rule.role.as_str() {
         _ if rule.issuer == KUBERNETES => "certus kubernetes inject FILE".to_owned(),
+        _ if rule.for_people && has_rival => format!("certus login '{url}' --sso --rule {}", rule.name),
         _ if rule.for_people => format!("certus login '{url}' --sso"),
         "client" => format!("certus login '{url}' {source}"),
         _ => format!("certus worker start --manager '{url}' {source}"),
@@ -126,24 +155,20 @@ fn note_surprises(context: &Context, rule: &v1::AdmissionRule) {
             "the comma counts as a part of the value of {name}; for a list of values, use --claim-any"
         ));
     }
-    if rule.for_people && !rule.keys.is_empty() {
-        context.terminal.note(
-            "with --keys, the ID token itself must contain every needed claim, including \
-            those that `certus block list` shows for each blocked address",
-        );
+    let lacks_scope = !rule.scopes.is_empty() && rule.scopes.iter().all(|scope| scope != "email");
+    if lacks_scope && rule.needed_claims.iter().any(|claim| claim == "email") {
+        context.terminal.note("each login must have the claim `email`: add the scope `email`, or name another claim with --address-claim");
     }
-    if rule.has_all_user_names {
-        context.terminal.note(
-            "with --all-user-names, a block misses a user name that the identity provider sends only to \
-             another client or scope",
-        );
+    if rule.for_people && rule.needed_claims.is_empty() {
+        context.terminal.note("logins need no claim with an address, so block these people by their ids");
     }
-    let asks = |scope: &str| rule.scopes.is_empty() || rule.scopes.iter().any(|own| own == scope);
-    if !asks("email") || !asks("profile") {
-        context.terminal.note(
-            "a login is refused if it lacks a claim that `certus block list` shows for a \
-            blocked address. To avoid that, give the rules of this client the scopes `email` and `profile`",
-        );
+    if let Some(group) =
+        rule.groups.iter().find(|group| group.value.contains(',') && !group.value.contains('='))
+    {
+        context.terminal.note(&format!(
+            "the comma counts as a part of the value for the group {}; repeat --group for each value",
+            group.name
+        ));
     }
 }
 
@@ -184,8 +209,14 @@ pub(in crate::commands) fn rule_of(
 ) -> Result<v1::AdmissionRule, Diagnostic> {
     let read = |file: Option<PathBuf>| file.map_or(Ok(String::new()), |file| read(&file));
     let for_people = args.client_id.is_some();
-    let is_client = args.role.map_or(for_people || args.grant.is_some(), |role| role == RuleRole::Client);
-    let grant = args.grant.map_or(if is_client { Grant::Read } else { Grant::None }, |grant| grant.grant());
+    let is_client = args.role.map_or(for_people || args.grant.is_some() || !args.group.is_empty(), |role| {
+        role == RuleRole::Client
+    });
+    let grant = args
+        .grant
+        .map_or(if is_client && args.group.is_empty() { Grant::Read } else { Grant::None }, |grant| {
+            grant.grant()
+        });
     let mut rule = v1::AdmissionRule {
         name: args.name.to_string(),
         issuer: args.issuer.unwrap_or_default(),
@@ -201,7 +232,8 @@ pub(in crate::commands) fn rule_of(
             .map(|(name, value)| claim(name, value))
             .chain(claims_with_alternatives(&args.claim_any))
             .collect(),
-        has_all_user_names: args.all_user_names,
+        address_claims: args.address_claim,
+        groups: args.group,
         redirects: args.redirect_uri,
         token_lifetime_max_secs: args.max_token_lifetime.map_or(0, Lifetime::secs),
         role: if is_client { "client" } else { "worker" }.to_owned(),
@@ -262,10 +294,20 @@ fn for_pods(rule: &mut v1::AdmissionRule, text: &str, services: &[String]) -> Re
     Ok(())
 }
 
-/// Gives `rule` the claims, id, names and limits of `former` that `args` do not name. A rule for another issuer or another
+/// Returns the groups of `former` that `args` neither replace nor remove.
+fn unnamed_groups<'a>(
+    former: &'a v1::AdmissionRule,
+    args: &AddRule,
+) -> impl Iterator<Item = &'a v1::GroupMapping> {
+    let replaced = args.group.iter().map(|group| group.name.as_str());
+    let named = Vec::from_iter(replaced.chain(args.remove_group.iter().map(GroupName::as_str)));
+    former.groups.iter().filter(move |group| !named.contains(&group.name.as_str()))
+}
+
+/// Gives `rule` the claims, id, groups, names and limits of `former` that `args` do not name. A rule for another issuer or another
 /// kind of node keeps nothing.
 fn keep_unnamed(rule: &mut v1::AdmissionRule, former: &v1::AdmissionRule, args: &AddRule) {
-    let names_role = args.role.is_some() || args.grant.is_some();
+    let names_role = args.role.is_some() || args.grant.is_some() || !args.group.is_empty();
     if rule.issuer != former.issuer
         || rule.for_people != former.for_people
         || (names_role && rule.role != former.role)
@@ -287,7 +329,14 @@ fn keep_unnamed(rule: &mut v1::AdmissionRule, former: &v1::AdmissionRule, args: 
     // The former grant, memberships and Services must not pass to parties that the former rule did not admit.
     let admits_no_others = has_all(rule, former);
     if args.grant.is_none() && rule.role == "client" {
-        rule.grant = if admits_no_others { former.grant.clone() } else { Grant::Read.to_string() };
+        let keeps_it = admits_no_others || former.grant == Grant::None.as_str();
+        rule.grant = if keeps_it { former.grant.clone() } else { Grant::Read.to_string() };
+    }
+    if admits_no_others {
+        rule.groups.splice(..0, unnamed_groups(former, args).cloned());
+    }
+    if args.address_claim.is_empty() {
+        rule.address_claims.clone_from(&former.address_claims);
     }
     if args.id.is_none() && (!args.shared || is_shared(former)) {
         rule.id.clone_from(&former.id);
@@ -312,7 +361,7 @@ fn keep_unnamed(rule: &mut v1::AdmissionRule, former: &v1::AdmissionRule, args: 
         }
     }
     rule.names = names;
-    if args.keys.is_none() && args.issuer_roots.is_none() && !args.all_user_names {
+    if args.keys.is_none() && args.issuer_roots.is_none() {
         rule.keys.clone_from(&former.keys);
         rule.roots.clone_from(&former.roots);
     }
@@ -375,6 +424,26 @@ mod tests {
                 "ISSUER --claim a=2 --claim b=1".to_owned(),
             ),
             (JOBS, "ISSUER --grant operate", JOBS.replace("admin", "operate")),
+            (
+                "ISSUER --claim a=1 --group dba:g=x",
+                "ISSUER --claim b=1",
+                "ISSUER --claim b=1 --claim a=1 --group dba:g=x".to_owned(),
+            ),
+            (
+                "ISSUER --claim a=1 --group dba:g=x",
+                "ISSUER --group sre",
+                "ISSUER --claim a=1 --group dba:g=x --group sre".to_owned(),
+            ),
+            (
+                "ISSUER --claim a=1 --group dba:g=x --group dba:g=y --group qa --group sre",
+                "ISSUER --group dba:g=z --replace --remove-group qa",
+                "ISSUER --claim a=1 --group sre --group dba:g=z".to_owned(),
+            ),
+            (
+                "ISSUER --claim a=1 --group dba:g=x",
+                "ISSUER --claim a=2",
+                "ISSUER --claim a=2 --grant none".to_owned(),
+            ),
             (PODS, "--service-account shop/web", PODS.to_owned()),
             (PODS, "--service-account shop/web --service back", PODS.replace("front", "back")),
             (PODS, "--service-account bank/web", PODS.replace("shop/web --service front", "bank/web")),

@@ -1,7 +1,5 @@
 //! `certus block`: sets, lists and ends blocks.
 
-use std::collections::BTreeSet;
-
 use certus_cli::args::{AddBlock, BlockCommand, Party};
 use certus_cli::context::Context;
 use certus_cli::events::effects;
@@ -35,8 +33,6 @@ pub(crate) struct BlockData {
     addresses: Vec<String>,
     /// True for an address that no token has had.
     unmatched: bool,
-    /// For an address, the claims that no login may withhold.
-    claims: Vec<String>,
 }
 
 impl BlockData {
@@ -61,7 +57,6 @@ impl BlockData {
             message: Some(block.message.clone()).filter(|message| !message.is_empty()),
             addresses: block.addresses.clone(),
             unmatched: block.unmatched,
-            claims: block.claims.clone(),
         }
     }
 }
@@ -103,12 +98,16 @@ async fn dry_run(
 }
 
 async fn add(context: &Context, managers: &ManagerClient, args: &AddBlock) -> Result<Exit, Diagnostic> {
+    if !args.claims.is_empty() {
+        context.terminal.note(
+            "--as has no effect: a join rule names the claims that logins must have, with --address-claim",
+        );
+    }
     let target = args.party.to_wire();
     let kind = event_request::Kind::Block(v1::SetBlock {
         target: Some(target.clone()),
         reason: args.reason.number().into(),
         message: args.message.clone().unwrap_or_default(),
-        claims: args.claims.clone(),
     });
     if args.dry_run {
         let exit = dry_run(context, managers, kind).await?;
@@ -169,23 +168,13 @@ pub(crate) async fn note_unknown(
             else {
                 return false;
             };
-            context.terminal.note(&format!(
-                "every SSO login must now include {}, unless the identity provider has no such claim for \
-                 the user; `certus block add --as` chooses the claims",
-                block.claims.join(" and ")
-            ));
-            let mut more = BTreeSet::from_iter(blocks.iter().flat_map(|other| other.claims.clone()));
-            more.retain(|claim| !block.claims.contains(claim));
-            if !more.is_empty() {
-                context.terminal.note(&format!(
-                    "other addresses in `certus block list` also require {}",
-                    Vec::from_iter(more).join(" and ")
-                ));
-            }
             for rule in managers.rules().await.unwrap_or_default() {
-                super::scopes::note_needed_claims(context, &rule);
-                if rule.has_all_user_names && block.claims != ["email"] {
-                    context.terminal.note(&format!("the rule {} has --all-user-names: check that its logins get the claim with this address", rule.name));
+                if rule.for_people && rule.needed_claims.is_empty() {
+                    context.terminal.note(&format!(
+                        "logins by the rule {} need no claim with an address, so a new account can get past this block; \
+                         see --address-claim in `certus admit add --help`",
+                        rule.name
+                    ));
                 }
             }
             if !block.unmatched {
@@ -251,7 +240,6 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<Exit, Diagn
         let others: Vec<&str> =
             block.addresses.iter().map(String::as_str).filter(|one| *one != party).collect();
         let more = [
-            (!block.claims.is_empty()).then(|| format!("as {}", block.claims.join(", "))),
             block.unmatched.then(|| "no login with this address so far".to_owned()),
             (!others.is_empty()).then(|| format!("has logged in as {}", others.join(", "))),
         ];

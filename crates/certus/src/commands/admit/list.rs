@@ -10,7 +10,7 @@ use certus_server::AdmissionRule;
 use certus_wire::{REVIEW_CLAIM, v1};
 use serde::Serialize;
 
-use certus_client::view::join_rule::KUBERNETES;
+use certus_client::view::join_rule::{EVERYBODY, KUBERNETES};
 
 #[derive(Serialize)]
 struct Rules {
@@ -27,8 +27,9 @@ pub(super) struct RuleData {
     for_people: bool,
     scopes: Vec<String>,
     redirect_uris: Vec<String>,
-    all_user_names: bool,
+    /// The claims with a person's address that each login must have.
     needed_claims: Vec<String>,
+    groups: Vec<GroupData>,
     shared: bool,
     has_fixed_keys: bool,
     requires_review: bool,
@@ -44,6 +45,13 @@ pub(super) struct RuleData {
     /// The number of connected workers, or of clients, that have a valid certificate by this rule; and the first of them.
     admitted: u64,
     nodes: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct GroupData {
+    name: String,
+    claim: String,
+    value: String,
 }
 
 #[derive(Serialize)]
@@ -73,7 +81,12 @@ impl RuleData {
             for_people: rule.for_people,
             scopes: rule.scopes.clone(),
             redirect_uris: rule.redirects.clone(),
-            all_user_names: rule.has_all_user_names,
+            groups: rule
+                .groups
+                .iter()
+                .cloned()
+                .map(|v1::GroupMapping { name, claim, value }| GroupData { name, claim, value })
+                .collect(),
             needed_claims: rule.needed_claims.clone(),
             shared: is_shared(rule),
             has_fixed_keys: !rule.keys.is_empty(),
@@ -163,15 +176,20 @@ pub(super) fn describe(rule: &v1::AdmissionRule) -> String {
     lines.extend(is_shared(rule).then(|| ("shared", "any number of nodes can join with one JWT".to_owned())));
     lines.extend(rule.redirects.iter().map(|uri| ("redirect", uri.clone())));
     lines.extend((!rule.scopes.is_empty()).then(|| ("scopes", rule.scopes.join(", "))));
-    lines.extend(
-        rule.has_all_user_names.then(|| ("gets", "all user names, as an admin has stated".to_owned())),
-    );
-    lines.extend((!rule.needed_claims.is_empty()).then(|| {
-        (
-            "needs",
-            format!("{} in each login, because {}", rule.needed_claims.join(" and "), rule.needed_because),
-        )
+    lines.extend(rule.groups.iter().map(|v1::GroupMapping { name, claim, value }| {
+        match (claim.as_str(), value.as_str()) {
+            EVERYBODY => ("group", format!("{name}, for everybody")),
+            _ => ("group", format!("{name}, if {claim}={value}")),
+        }
     }));
+    if rule.for_people && rule.needed_claims != ["email"] {
+        let claims = if rule.needed_claims.is_empty() {
+            "no claim".to_owned()
+        } else {
+            rule.needed_claims.join(" and ")
+        };
+        lines.push(("address", format!("required in {claims}")));
+    }
     lines.extend((!rule.names.is_empty()).then(|| ("SANs", rule.names.join(", "))));
     lines.extend(rule.admitted.as_ref().filter(|all| all.count > 0).map(|all| {
         let shown = &all.names[..all.names.len().min(5)];

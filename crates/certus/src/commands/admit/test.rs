@@ -114,10 +114,11 @@ fn describe(verdict: &v1::RuleVerdict) -> Vec<String> {
         format!("differs   {rule}: {} is {}; the rule wants {}", one.claim, line(&actual), one.expected)
     }));
     if lines.is_empty() {
-        let names = if verdict.names.is_empty() {
-            String::new()
-        } else {
-            format!(", with the SANs {}", verdict.names.join(", "))
+        let groups = certus_client::view::format::groups(&verdict.names);
+        let names = match verdict.names.len() {
+            0 => String::new(),
+            all if all == groups.len() => format!(", with the groups {}", groups.join(", ")),
+            _ => format!(", with the SANs {}", verdict.names.join(", ")),
         };
         lines.push(format!("matches   {rule}: {}{names}", verdict.node));
     }

@@ -1,5 +1,7 @@
 //! `certus access`: who may call which service, who did, and the rules that today's traffic needs.
 
+mod grants;
+
 use certus_cli::args::{AccessCommand, AccessLog};
 use certus_cli::context::Context;
 use certus_cli::output::format;
@@ -22,6 +24,8 @@ struct List {
 pub(crate) async fn run(context: &Context, command: AccessCommand) -> Result<Exit, Diagnostic> {
     match command {
         AccessCommand::List { to } => list(context, to).await,
+        AccessCommand::Grant(args) => grants::grant(context, args).await,
+        AccessCommand::Revoke(args) => grants::revoke(context, args).await,
         AccessCommand::Log(args) => log(context, *args).await,
         AccessCommand::Suggest => {
             let request = v1::ListAccessRequest { suggest: true, ..Default::default() };

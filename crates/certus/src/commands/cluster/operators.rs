@@ -25,6 +25,7 @@ struct List {
 struct Entry {
     id: String,
     grant: String,
+    groups: Vec<String>,
     state: NodeState,
     admitted_at: String,
     expires_at: Option<String>,
@@ -111,7 +112,7 @@ async fn remove_person(
     } else {
         report_removal(context, "blocked", address, &reply.effects);
     }
-    // Nobody was removed, although the operator expects that. A logout in doubt withdraws nothing that a thief has made.
+    // Nobody was removed, although the operator expects that.
     let is_unknown = note_unknown(context, managers, &target, false).await;
     if is_unknown && compromised {
         context.terminal.note(
@@ -228,6 +229,7 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnos
     let entry = |node: &v1::NodeRecord| Entry {
         id: format::short_node(&node.identity),
         grant: node.grant.clone(),
+        groups: format::groups_of(node),
         state: NodeState::of(node, now),
         admitted_at: format::rfc3339(node.admitted_at),
         expires_at: node.newest.as_ref().map(|cert| format::rfc3339(cert.not_after)),
@@ -243,16 +245,20 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnos
         }
     });
     context.terminal.report(&report, || {
+        let headings = ["ID", "PERMISSION", "EXPIRES", "STATE", "GROUPS"];
+        let columns = if report.operators.iter().any(|entry| !entry.groups.is_empty()) { 5 } else { 4 };
         let rows = found.iter().map(|node| {
             let expires = node.newest.as_ref().map(|cert| format::at(cert.not_after).relative_to(now));
             let rule = node.rule.as_ref().map(|rule| format!(", by the rule {rule}")).unwrap_or_default();
             let held = if unconfirmed.contains(&node.identity) { ", unconfirmed" } else { "" };
-            vec![
+            [
                 format::short_node(&node.identity),
                 format!("{}{rule}{held}", node.grant),
                 expires.unwrap_or_default(),
                 NodeState::of(node, now).as_str().to_owned(),
-            ]
+                format::groups_of(node).join(", "),
+            ][..columns]
+                .to_vec()
         });
         // Operators do not renew on a schedule, so warn here before their certificates expire. A login by a
         // rule is meant to end.
@@ -263,7 +269,7 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnos
         let alerts = alerts.chain(held.iter().map(|why| format!("\nheld      {}", why.message)));
         format!(
             "{}{}\n{}",
-            table(&["ID", "PERMISSION", "EXPIRES", "STATE"], rows),
+            table(&headings[..columns], rows),
             alerts.collect::<String>(),
             count(found.len() as u64, "operator")
         )

@@ -161,6 +161,10 @@ fn report_text(node: &v1::NodeRecord, detail: &v1::NodeDetail, now: UnixTime) ->
         );
     }
     line("permission", node.grant.clone());
+    let groups = format::groups_of(node);
+    if !groups.is_empty() {
+        line("groups", groups.join(", "));
+    }
     let services = Vec::from_iter(
         node.sans.iter().filter_map(|name| name.strip_suffix(certus_pki::ServiceName::DOMAIN)),
     );

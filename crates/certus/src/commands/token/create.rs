@@ -42,8 +42,14 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         TokenRole::Manager => "manager",
         TokenRole::Client => "client",
     };
-    let grant = create.grant.map_or(Grant::Read, |grant| grant.grant());
-    if create.role != TokenRole::Client && grant != Grant::Read {
+    if create.role != TokenRole::Client && !create.group.is_empty() {
+        let message = format!("--group is for clients, and this join token is for a {role}");
+        return Err(Diagnostic::new(error_code::USAGE, message)
+            .hint("leave out --role; a worker's option is --member-of"));
+    }
+    let usual = if create.group.is_empty() { Grant::Read } else { Grant::None };
+    let grant = create.grant.map_or(usual, |grant| grant.grant());
+    if create.role != TokenRole::Client && grant > Grant::Read {
         let message = format!("--grant is for operators, and this join token is for a {role}");
         return Err(Diagnostic::new(error_code::USAGE, message).hint("add --role client"));
     }
@@ -56,7 +62,9 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         let message = format!("--member-of is for workers, and this join token is for a {role}");
         return Err(Diagnostic::new(error_code::USAGE, message).hint("leave out --role"));
     }
-    let memberships = create.member_of.iter().map(|service| service.san().to_string());
+    let memberships = create.member_of.iter().map(|service| service.san());
+    let memberships =
+        memberships.chain(create.group.iter().map(|group| group.san())).map(|name| name.to_string());
     let uses = create.uses.unwrap_or(defaults::TOKEN_USES);
     let request = v1::CreateTokenRequest {
         role: role.to_owned(),
@@ -101,6 +109,13 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
                 "{role} {id} already exists, and only its own key can join with this token; for a new key, add --replace"
             ));
         }
+    }
+    if let Some(id) = create.id.as_ref().filter(|_| create.replace && !create.group.is_empty())
+        && managers.node(&format!("client/{id}")).await.is_ok_and(|holder| holder.revoked_at.is_none())
+    {
+        context.terminal.note(&format!(
+            "{id} keeps the present groups until the login with this token. To end them now, run `certus block add client/{id}`, and then this command again"
+        ));
     }
     if let Some(name) = create.id.as_ref().map(|id| format!("{role}/{id}"))
         && let Ok(blocks) = managers.blocks().await

@@ -114,12 +114,12 @@ fn a_rule_for_people_refuses_the_id_token_of_another_client() {
             &world,
             &login_url(&world),
             client,
-            &issuer.token(&json!({ "aud": ["wiki", "certus"], "azp": client })),
+            &issuer.token(&json!({ "aud": ["wiki", "certus"], "azp": client, "email": "ann@example.org" })),
         )
     };
     let refused = of("wiki");
     assert!(refused.code == 1 && refused.stderr.contains("azp=wiki"), "{}", refused.stderr);
     of("certus").ok();
-    let unnamed = issuer.token(&json!({ "aud": ["wiki", "certus"] }));
+    let unnamed = issuer.token(&json!({ "aud": ["wiki", "certus"], "email": "ann@example.org" }));
     assert_eq!(log_in(&world, &login_url(&world), "none", &unnamed).code, 1);
 }

@@ -1,6 +1,7 @@
 //! `certus login --sso` at npm's `oidc-provider`. `provider.mjs` runs it, and plays the person.
 
 mod blocks;
+mod database;
 
 use std::path::Path;
 
@@ -72,12 +73,6 @@ impl Company {
             .stdout
     }
 
-    /// Saves the provider's keys, and returns the option for them.
-    fn keys(&self) -> String {
-        self.world.write("keys.json", &self.visit("", &format!("{}/jwks", self.issuer)));
-        "--keys keys.json".to_owned()
-    }
-
     /// Starts a login, and returns it with the address that it shows.
     fn begin(&self, name: &str, options: &str) -> (Daemon, String) {
         let mut command = self.world.command(&["--home", name, "login"]);
@@ -145,15 +140,21 @@ fn the_manuals_rule_for_each_provider_works_with_its_stand_in() {
         let (line, issuer) = rule_line(name);
         let line = line.replace("8250", &company.redirect_port).replace(" ID ", " certus ");
         company.world.line(&line.replace(issuer.trim_end_matches('/'), &company.issuer)).ok();
-        // Its logins are complete, so the block of a stranger stops nobody.
         company.world.line("block add stranger@example.org").ok();
+        let groups = r#"{"ann": ["ops", "staff", "db-admins"], "bob": ["ops", "staff"], "eve": ["dev"]}"#;
+        company.world.write("groups.json", groups);
         company.log_in("ann", &company.sso).expect(name);
         let device = company.begin("bob", &format!("{} --no-browser", company.sso));
         until("it has polled", || company.provider.out().contains("pending"), || device.0.log());
         company.finish("bob", device).expect(name);
         let refusal = company.log_in("eve", &company.sso).expect_err(name);
         assert!(refusal.contains("CT-2111") && refusal.contains("differs"), "{name}: {refusal}");
-        company.world.line("--home bob node list").ok();
+        let operators = company.world.line("cluster operators --json").ok().json();
+        let members =
+            operators["operators"].as_array().unwrap().iter().filter(|one| one["groups"][0] == "dba");
+        let members = Vec::from_iter(members.map(|one| one["id"].as_str().unwrap()));
+        assert!(matches!(members[..], [only] if only.contains("ann")), "{name}: {operators}");
+        company.world.line("--home bob connect").ok();
         company.world.line("block add bob@example.org").ok();
         assert!(company.log_in("bob", "--sso").expect_err(name).contains("blocked"));
     }

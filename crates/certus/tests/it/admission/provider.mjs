@@ -16,11 +16,6 @@ const exact = `http://localhost:${process.env.REDIRECT_PORT}/callback`;
 const PROVIDERS = {
   thin: { token: ["roles"] },
   directory: { token: ["roles", "upn"] },
-  unlisted: { token: [...EMAIL, "roles", "upn"], hidesClaims: true },
-  // Two user names. The address is in `upn`, which has its own scope, or is only at UserInfo.
-  scoped: { token: [...EMAIL, "roles", "preferred_username", "upn"], hasTwoNames: true, upnScope: "directory" },
-  grouped: { token: [...EMAIL, "roles", "preferred_username", "upn"], hasTwoNames: true, upnScope: "groups" },
-  split: { token: [...EMAIL, "roles", "preferred_username"], hasTwoNames: true },
   okta: { redirect: exact, token: ["email"] },
   auth0: { path: "/", redirect: exact, token: [...EMAIL, "https://example.org/roles"], listed: [], pending: 403 },
   entra: { redirect: "http://localhost", token: ["email", "preferred_username", "oid", "tid", "uti", "roles"], never: ["email_verified", "groups"], listed: [], graph: "graph.example.org" },
@@ -41,7 +36,6 @@ const claims = (sub, use, client) => {
     email_verified: true, oid: `oid-${sub}`,
     upn: as.token.includes("upn") ? `u-${person}@example.org` : undefined,
     preferred_username: as.token.includes("preferred_username") ? `u-${person}@example.org` : undefined,
-    ...(as.hasTwoNames && { preferred_username: sub, upn: `u-${person}@example.org` }),
     ...(as.graph && { tid: "tenant", uti: "token" }),
     roles, "https://example.org/roles": roles,
     groups: roles.map((role) => (as.prefix ?? "") + role), hd: roles.includes("ops") ? "example.org" : "dev.example.org",
@@ -63,7 +57,7 @@ const provider = new Provider(`http://127.0.0.1:${port}${as.path}`, {
   claims: {
     openid: ["sub", "oid", "tid", "uti", "roles", "https://example.org/roles", "groups", "hd"],
     email: EMAIL,
-    ...(as.upnScope ? { profile: ["preferred_username"], [as.upnScope]: ["upn"] } : { profile: ["upn", "preferred_username"] }),
+    profile: ["upn", "preferred_username"],
   },
   conformIdTokenClaims: false,
   pkce: { required: () => true },
@@ -83,7 +77,6 @@ provider.use(async (ctx, next) => {
   await next();
   const [route, form] = [ctx.oidc?.route, ctx.oidc?.body];
   if (route === "discovery") ctx.body.msgraph_host = as.graph;
-  if (route === "discovery" && as.hidesClaims) ctx.body.claims_supported = ["sub", "email"];
   if (as.scopeUrl && ctx.body?.id_token) ctx.body.scope = ctx.body.scope.replace(/email|profile/g, `${as.scopeUrl}$&`);
   if (route === "discovery" && as.hidesDeviceEndpoint) {
     Object.assign(ctx.body, { device_authorization_endpoint: undefined, grant_types_supported: ["device_code"] });

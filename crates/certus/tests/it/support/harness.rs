@@ -293,7 +293,7 @@ impl World {
 
     /// Creates a token in a file.
     pub(crate) fn token(&self, name: &str, options: &[&str]) -> String {
-        let said = self.run(&[&["token", "create", "--role", "worker"], options].concat()).ok();
+        let said = self.run(&[&["token", "create"], options].concat()).ok();
         assert_eq!((said.stdout.len(), said.stdout.trim_end().len()), (65, 64), "{}", said.stdout);
         self.write(name, &said.stdout);
         said.stdout.trim_end().to_owned()

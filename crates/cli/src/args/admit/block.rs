@@ -48,17 +48,15 @@ needs admin.
 Examples:
   certus block add worker/vm-7 --reason key-compromise --message 'ticket 4711' --wait
   certus block add ann@example.org
-      blocks a person under every id, if her `email` claim or her user name is this address
-  certus block add ann@example.org --as email
-      compares only the `email` claim: use it if the address is not also a user name
+      a person leaves: ends her logins and join tokens, and lists what she made
   certus block add --issuer https://gitlab.com --subject project_path:shop/web:ref_type:branch:ref:main
       blocks all nodes whose JWTs have this `iss` and `sub`; `certus node info` shows both"
 )]
 pub struct AddBlock {
     #[command(flatten)]
     pub party: Party,
-    /// Claims in which the identity provider sends the address; logins must not withhold them [default: all]
-    #[arg(long = "as", value_name = "CLAIM", value_delimiter = ',', value_parser = ["email", "preferred_username", "upn", "all"])]
+    /// Has no effect; scripts for 0.1.0 give it
+    #[arg(long = "as", value_name = "CLAIM", hide = true)]
     pub claims: Vec<String>,
     /// Reason of the revocations
     #[arg(long, value_name = "REASON", default_value = "privilege-withdrawn")]

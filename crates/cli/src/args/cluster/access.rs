@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use certus_pki::{Lifetime, ServiceName, ServiceNameError, UnixTime};
+use certus_pki::{LabelError, Lifetime, ServiceName, UnixTime};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
 
 /// `certus apply`.
@@ -55,16 +56,22 @@ pub struct Apply {
 #[derive(Subcommand)]
 pub enum AccessCommand {
     /// List who may call each service or listener
-    #[command(after_help = "Shows the cluster's rules, and `allow` of each connected worker's listeners.
+    #[command(
+        after_help = "Shows the cluster's rules and grants, and `allow` of each connected worker's listeners.
 
 Examples:
   certus access list
-  certus access list --to service:db --json")]
+  certus access list --to service:db --json"
+    )]
     List {
         /// Only this service
         #[arg(long, value_name = "SERVICE", value_parser = service)]
         to: Option<ServiceName>,
     },
+    /// Give a person or a group access to a service for a limited time
+    Grant(GrantAccess),
+    /// End a grant early, and terminate its connections
+    Revoke(RevokeAccess),
     /// Show who has called each service or listener, for up to 90 days
     Log(Box<AccessLog>),
     /// Print a file for `certus apply` that admits the callers of the last 24 hours
@@ -76,6 +83,55 @@ Examples:
   certus access suggest > cluster.yaml"
     )]
     Suggest,
+}
+
+/// `certus access grant`.
+#[derive(Args)]
+#[command(
+    after_help = "When the time is over, the service's workers terminate the connections, also without a manager. A new grant for the same caller and service replaces the earlier one. `certus apply` leaves grants alone. A listener with its own `allow` ignores them. The command needs the permission level admin.
+
+Examples:
+  certus access grant dana@example.org --to db --for 2h --reason INC-4711
+  certus access grant group:sre --to payments --for 30m --reason 'failover drill'"
+)]
+pub struct GrantAccess {
+    /// An id, the e-mail address of a person with single sign-on, or a condition such as group:NAME
+    #[arg(value_name = "WHO", value_parser = NonEmptyStringValueParser::new())]
+    pub who: String,
+    /// The service
+    #[arg(long, value_name = "SERVICE", value_parser = service)]
+    pub to: ServiceName,
+    /// How long the access lasts; at most 30d
+    #[arg(long = "for", value_name = "TIME")]
+    pub lifetime: Lifetime,
+    /// Why, for the audit log and `certus access list`
+    #[arg(long, value_name = "TEXT", value_parser = reason)]
+    pub reason: String,
+    /// Longest time to wait for the workers
+    #[arg(long, value_name = "TIME", default_value = "30s")]
+    pub timeout: Lifetime,
+}
+
+/// `certus access revoke`.
+#[derive(Args)]
+#[command(
+    after_help = "The command returns when the connected workers enforce the change, and exits with 3 if one has not confirmed that. Other rules may still admit the caller; the command says so.
+
+Examples:
+  certus access revoke dana@example.org --to db
+  certus access revoke dana@example.org
+      all her grants"
+)]
+pub struct RevokeAccess {
+    /// The caller, as in `certus access grant`
+    #[arg(value_name = "WHO", value_parser = NonEmptyStringValueParser::new())]
+    pub who: String,
+    /// Only the grant for this service
+    #[arg(long, value_name = "SERVICE", value_parser = service)]
+    pub to: Option<ServiceName>,
+    /// Longest time to wait for the workers
+    #[arg(long, value_name = "TIME", default_value = "30s")]
+    pub timeout: Lifetime,
 }
 
 /// `certus access log`.
@@ -94,8 +150,8 @@ pub struct AccessLog {
     /// Only calls to this service, or to a worker as worker/ID
     #[arg(long, value_name = "SERVICE", value_parser = callee)]
     pub to: Option<String>,
-    /// Only this caller, or the members of this service; it may end in *
-    #[arg(long, value_name = "CALLER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    /// Only this caller, or the members of this service or group; it may end in *
+    #[arg(long, value_name = "CALLER", value_parser = NonEmptyStringValueParser::new())]
     pub from: Option<String>,
     /// From this time on; `3d` means three days ago
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = crate::args::acme::time_or_age)]
@@ -111,7 +167,13 @@ pub struct AccessLog {
     pub csv: bool,
 }
 
-fn callee(text: &str) -> Result<String, ServiceNameError> {
+fn reason(text: &str) -> Result<String, &'static str> {
+    Some(text.trim().to_owned())
+        .filter(|text| !text.is_empty())
+        .ok_or("expected a text, such as a ticket's number")
+}
+
+fn callee(text: &str) -> Result<String, LabelError> {
     if text.contains("worker/") && !text.ends_with('/') {
         Ok(text.to_owned())
     } else {
@@ -119,7 +181,7 @@ fn callee(text: &str) -> Result<String, ServiceNameError> {
     }
 }
 
-fn service(text: &str) -> Result<ServiceName, ServiceNameError> {
+fn service(text: &str) -> Result<ServiceName, LabelError> {
     let text = text.trim().to_lowercase();
     text.strip_prefix(ServiceName::PREFIX).unwrap_or(&text).parse()
 }

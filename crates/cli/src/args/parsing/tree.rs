@@ -16,7 +16,7 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
     (
         "Begin",
         &[
-            ("dev", "Try Certus: a temporary cluster on this machine"),
+            ("dev, dashboard", "Try a temporary cluster; see any cluster in a browser"),
             ("cluster init", "Create a cluster that issues and renews certificates"),
             ("tls init", "Create a CA and certificates as files, without a server"),
         ],
@@ -35,8 +35,8 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
         "Operate a cluster",
         &[
             ("cluster, manager", "Status, settings, root, backups, audit log; the managers"),
-            ("login, dashboard", "Get an operator's identity; see the cluster in a browser"),
-            ("access, apply", "Who may call which service: list it; set it from a file"),
+            ("login, connect", "Get your identity; reach a service with it"),
+            ("access, apply", "Who may call which service: list, grant, set from a file"),
             ("service, node", "Services and their replicas; list, drain and remove nodes"),
             ("token, admit", "Let nodes and operators join: by a token, or by OIDC"),
             ("approve, block", "Let a machine or a person in, or keep them out"),
@@ -61,7 +61,8 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
 ];
 
 /// The commands that call managers or keep data in the user's directory. Only their help has `--manager` and `--home`.
-const OF_CLUSTERS: [&str; 18] = [
+const OF_CLUSTERS: [&str; 19] = [
+    "connect",
     "cluster",
     "service",
     "node",

@@ -121,7 +121,7 @@ fn a_wrong_guess_names_the_right_spelling() {
         ("worker list", "certus node list"),
         ("worker run", "certus worker start"),
         ("certs", "certus cert"),
-        ("revoke web", "certus cert revoke or certus token revoke"),
+        ("revoke web", "certus cert revoke or certus token revoke or certus access revoke"),
         ("wrker", "worker"),
         ("cert verify web.crt -CAfile ca.crt", "--ca"),
         ("cert renew web --expires-in 8h", "--due or --lifetime"),

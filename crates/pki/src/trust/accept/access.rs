@@ -35,6 +35,7 @@ impl AccessRule {
             _ if from.mentions_plaintext() => {
                 Some("`plaintext` belongs into the `allow` of a permissive listener".to_owned())
             }
+            _ if from.negates_group_alone() => Some(Allow::NEGATED_GROUP.to_owned()),
             Allow::Any(conditions) => conditions.iter().find_map(AccessRule::fault_of),
             _ => (from.to_string().len() > ACCESS_RULE_CHARS_MAX)
                 .then(|| format!("a condition has more than {ACCESS_RULE_CHARS_MAX} characters")),

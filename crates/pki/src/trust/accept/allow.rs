@@ -6,7 +6,7 @@ use super::{AgentProof, Caller};
 use crate::base::hash::Sha256;
 use crate::names::agent::AgentId;
 use crate::names::name::{ClusterName, IdPattern, Role, SpiffeId};
-use crate::names::service::ServiceName;
+use crate::names::service::{GroupName, ServiceName};
 use crate::requests::csr_policy::NamePattern;
 use crate::trust::verify::{Peer, Rejection};
 
@@ -23,6 +23,8 @@ pub enum Allow {
     /// A worker of this cluster that is a member of this service. A listener or dialer fills in its own cluster; until then
     /// no caller matches.
     Service(ServiceName, Option<ClusterName>),
+    /// A client of this cluster that is a member of this group. The cluster is filled in as for a service.
+    Group(GroupName, Option<ClusterName>),
     /// A certificate with this common name, of a CA outside the cluster. `*` matches any characters.
     CommonName(String),
     /// The key with this SHA-256 of its SubjectPublicKeyInfo.
@@ -80,7 +82,10 @@ impl Allow {
             Allow::Anyone => of(!caller.plaintext),
             Allow::Id(pattern) => caller.has_matching_identity(pattern),
             Allow::Name(pattern) => caller.has_matching_name(pattern),
-            Allow::Service(_, None) => Outcome::Unknown,
+            Allow::Service(_, None) | Allow::Group(_, None) => Outcome::Unknown,
+            Allow::Group(name, Some(_)) => {
+                of(self.names_kind_of(caller) && caller.peer.is_some_and(|peer| name.is_in(&peer.sans)))
+            }
             Allow::Service(name, Some(_)) => {
                 of(self.names_kind_of(caller) && caller.peer.is_some_and(|peer| name.is_in(&peer.sans)))
             }
@@ -115,6 +120,10 @@ impl Allow {
 
     /// Returns true if `caller` is of the kind that this single condition names.
     fn names_kind_of(&self, caller: &Caller<'_>) -> bool {
+        let is_node = |role, cluster: &Option<ClusterName>| {
+            let node = caller.peer.and_then(|peer| peer.identity.as_ref());
+            node.is_some_and(|node| node.role == role && Some(&node.cluster) == cluster.as_ref())
+        };
         match self {
             Allow::Id(pattern) if pattern.role.is_none() && pattern.id.is_none() => caller.has_spiffe_id(),
             Allow::Id(pattern) => {
@@ -122,10 +131,9 @@ impl Allow {
                 identity.is_some_and(|identity| identity.cluster == pattern.cluster)
             }
             // Operators can give any DNS name to an application, and so can the CA of another cluster.
-            Allow::Service(_, cluster) => caller
-                .peer
-                .and_then(|peer| peer.identity.as_ref())
-                .is_some_and(|node| node.role == Role::Worker && Some(&node.cluster) == cluster.as_ref()),
+            Allow::Service(_, cluster) => is_node(Role::Worker, cluster),
+            // The permission level `operate` can give a worker any name, but cannot enrol a client.
+            Allow::Group(_, cluster) => is_node(Role::Client, cluster),
             Allow::Name(pattern) if pattern.kind() == "uri" => caller.has_uri(),
             Allow::Name(_) | Allow::Key(_) | Allow::Plaintext => caller.peer.is_some(),
             Allow::CommonName(_) => caller.common_name().is_some(),
@@ -139,12 +147,13 @@ impl Allow {
         }
     }
 
-    /// Returns the conditions for a node of `cluster`, whose services they mean.
+    /// Returns the conditions for a node of `cluster`, whose services and groups they mean.
     #[must_use]
     pub fn in_cluster(&self, cluster: &ClusterName) -> Allow {
         let each = |ones: &[Allow]| ones.iter().map(|one| one.in_cluster(cluster)).collect();
         match self {
             Allow::Service(name, None) => Allow::Service(name.clone(), Some(cluster.clone())),
+            Allow::Group(name, None) => Allow::Group(name.clone(), Some(cluster.clone())),
             Allow::Any(ones) => Allow::Any(each(ones)),
             Allow::All(ones) => Allow::All(each(ones)),
             Allow::Not(one) => Allow::Not(Box::new(one.in_cluster(cluster))),
@@ -216,9 +225,30 @@ impl Allow {
         self.mentions(&|one| matches!(one, Allow::Bearer(_)))
     }
 
-    /// Returns true if a condition needs the membership of a service.
-    pub fn mentions_services(&self) -> bool {
-        self.mentions(&|one| matches!(one, Allow::Service(..)))
+    /// Returns true if a condition needs the membership of a service or a group.
+    pub fn mentions_memberships(&self) -> bool {
+        self.mentions(&|one| matches!(one, Allow::Service(..) | Allow::Group(..)))
+    }
+
+    /// Why [`Allow::negates_group_alone`] is a fault.
+    pub const NEGATED_GROUP: &str = "`not` of a group needs another group beside it in `all`, because a person can leave all groups out of a login";
+
+    /// Returns true if a caller without any group can match because of a `not` of a group.
+    pub fn negates_group_alone(&self) -> bool {
+        match self {
+            Allow::Not(one) => one.mentions(&|one| matches!(one, Allow::Group(..))),
+            Allow::Any(ones) => ones.iter().any(Allow::negates_group_alone),
+            Allow::All(ones) => !self.requires_group() && ones.iter().any(Allow::negates_group_alone),
+            _ => false,
+        }
+    }
+
+    fn requires_group(&self) -> bool {
+        match self {
+            Allow::Any(ones) => ones.iter().all(Allow::requires_group),
+            Allow::All(ones) => ones.iter().any(Allow::requires_group),
+            one => matches!(one, Allow::Group(..)),
+        }
     }
 
     /// Returns true if a plaintext caller can match.
@@ -308,8 +338,8 @@ impl From<SpiffeId> for Allow {
 impl std::str::FromStr for Allow {
     type Err = AllowError;
 
-    /// Reads one condition: `any`, `plaintext`, a SPIFFE ID or pattern, or a value after `service:`, `dns:`, `ip:`,
-    /// `uri:`, `cn:`, `key:` (64 hexadecimal digits), `agent:` or `jwt:`.
+    /// Reads one condition: `any`, `plaintext`, a SPIFFE ID or pattern, or a value after `service:`, `group:`,
+    /// `dns:`, `ip:`, `uri:`, `cn:`, `key:` (64 hexadecimal digits), `agent:` or `jwt:`.
     fn from_str(text: &str) -> Result<Allow, AllowError> {
         let bad = |why: &dyn fmt::Display| AllowError {
             came: crate::names::name::shown(text),
@@ -354,6 +384,7 @@ impl std::str::FromStr for Allow {
                 Ok(Allow::CommonName(value.to_owned()))
             }
             "service" => value.parse().map(|name| Allow::Service(name, None)).map_err(|error| bad(&error)),
+            "group" => value.parse().map(|name| Allow::Group(name, None)).map_err(|error| bad(&error)),
             "serviceaccount" => {
                 let forms = || bad(&"expected serviceaccount:NAMESPACE/NAME, or serviceaccount:NAMESPACE/*");
                 let (namespace, name) = value
@@ -376,8 +407,8 @@ impl std::str::FromStr for Allow {
 }
 
 const NONE_ALLOWED: &str = "none: no peer is allowed";
-const FORMS: &str = "expected any, plaintext, service:NAME, spiffe://CLUSTER/ROLE/ID, dns:NAME, ip:ADDRESS, uri:URI, \
-                     cn:NAME, serviceaccount:NAMESPACE/NAME, key:HEX, agent:HEX or jwt:SUBJECT";
+const FORMS: &str = "expected any, plaintext, service:NAME, group:NAME, spiffe://CLUSTER/ROLE/ID, dns:NAME, ip:ADDRESS, \
+                     uri:URI, cn:NAME, serviceaccount:NAMESPACE/NAME, key:HEX, agent:HEX or jwt:SUBJECT";
 
 impl fmt::Display for Allow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -398,6 +429,7 @@ impl fmt::Display for Allow {
             Allow::Id(pattern) => write!(f, "{pattern}"),
             Allow::Name(pattern) => write!(f, "{}:{pattern}", pattern.kind()),
             Allow::Service(name, _) => write!(f, "{}{name}", ServiceName::PREFIX),
+            Allow::Group(name, _) => write!(f, "{}{name}", GroupName::PREFIX),
             Allow::CommonName(name) => write!(f, "cn:{name}"),
             Allow::Key(key) => write!(f, "key:{key}"),
             Allow::Agent(id) => write!(f, "agent:{id}"),

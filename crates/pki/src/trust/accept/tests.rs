@@ -140,6 +140,49 @@ fn a_prefix_of_node_ids_is_refused_with_the_spelling_that_works() {
 }
 
 #[test]
+fn a_group_matches_only_the_clients_of_the_own_cluster_that_have_its_name() {
+    let unbound = allow("group:dba");
+    let group = unbound.in_cluster(&"prod".parse().unwrap());
+    let others = Allow::Not(Box::new(group.clone()));
+    assert_eq!(group.to_string(), "group:dba");
+    for (identity, name, is_member, is_other) in [
+        ("spiffe://prod/client/a", "dba.group.invalid", true, false),
+        ("spiffe://prod/client/a", "sre.group.invalid", false, true),
+        ("spiffe://prod/client/a", "*.group.invalid", false, true),
+        ("spiffe://prod/client/a", "dba.service.invalid", false, true),
+        ("spiffe://prod/worker/a", "dba.group.invalid", false, false),
+        ("spiffe://test/client/a", "dba.group.invalid", false, false),
+        ("an application", "dba.group.invalid", false, false),
+    ] {
+        let peer = peer(identity, &[name]);
+        let matches =
+            |allow: &Allow| allow.judge(&Caller::known(Some(&peer), AgentProof::Absent)) == Verdict::Yes;
+        assert_eq!(
+            [&group, &others, &unbound].map(matches),
+            [is_member, is_other, false],
+            "{identity} {name}"
+        );
+    }
+}
+
+#[test]
+fn not_of_a_group_needs_a_group_beside_it() {
+    let not = |text| Allow::Not(Box::new(allow(text)));
+    let (staff, clients) = (allow("group:staff"), allow("spiffe://prod/client/*"));
+    for (condition, is_fault) in [
+        (not("group:temps"), true),
+        (not("service:api"), false),
+        (Allow::Any(vec![staff.clone(), not("group:temps")]), true),
+        (Allow::All(vec![clients.clone(), not("group:temps")]), true),
+        (Allow::All(vec![Allow::Any(vec![staff.clone(), clients]), not("group:temps")]), true),
+        (Allow::All(vec![Allow::Any(vec![staff.clone(), allow("group:sre")]), not("group:temps")]), false),
+        (Allow::All(vec![staff, not("group:temps")]), false),
+    ] {
+        assert_eq!(condition.negates_group_alone(), is_fault, "{condition}");
+    }
+}
+
+#[test]
 fn a_service_matches_only_the_workers_of_the_own_cluster_that_have_its_name() {
     let unbound = allow("service:api");
     let service = unbound.in_cluster(&"prod".parse().unwrap());

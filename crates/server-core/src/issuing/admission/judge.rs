@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use certus_ca::{AdmissionRule, Candidate, Granted, LoginClient, Verdict, Wish, match_rule};
+use certus_ca::{AdmissionRule, Candidate, Granted, Verdict, Wish, match_rule};
 use certus_pki::defaults::RULE_TOKEN_BYTES_MAX;
 use certus_pki::jwt::{JwtKeys, JwtPolicy, JwtRejection, PodToken, TokenClaims};
 use certus_pki::{Diagnostic, Explain, Lifetime, UnixTime};
@@ -39,10 +39,6 @@ pub struct Judgement {
     pub(super) pod_fault: Option<Diagnostic>,
     /// Why the UserInfo endpoint gave no claims.
     pub(super) userinfo_fault: Option<Diagnostic>,
-    /// The client for which UserInfo has answered with all its scopes: a claim that is missing was not withheld.
-    pub complete_for: Option<LoginClient>,
-    /// True if the provider has also granted a scope that no login asks for.
-    pub has_other_scopes: bool,
 }
 
 impl Admission {
@@ -67,15 +63,8 @@ impl Admission {
         }
         let claims = TokenClaims::read(token)?;
         let now = self.state.now();
-        let mut judgement = Judgement {
-            claims,
-            pod: None,
-            verdicts: Vec::new(),
-            pod_fault: None,
-            userinfo_fault: None,
-            complete_for: None,
-            has_other_scopes: false,
-        };
+        let mut judgement =
+            Judgement { claims, pod: None, verdicts: Vec::new(), pod_fault: None, userinfo_fault: None };
         let claims = &judgement.claims;
         let mut faults = HashMap::new();
         for candidate in candidates
@@ -171,7 +160,7 @@ impl Judgement {
     /// Returns the rule that admits the token, and what it gives.
     pub fn choose(&self, wish: &Wish<'_>) -> Result<(&Candidate, &Granted), Diagnostic> {
         let chosen = certus_ca::choose(&self.verdicts, wish).map_err(|why| self.refusal(why, wish))?;
-        self.during_outage(wish).map_or(Ok(chosen), Err)
+        self.during_outage(&chosen.0.rule, wish).map_or(Ok(chosen), Err)
     }
 
     /// Returns the verdicts of the rules for people, if the token is a verified one of their client.
@@ -193,18 +182,9 @@ impl Judgement {
     ) {
         let asking = self.logins().find_map(|one| client_of(&one.candidate.rule, candidates));
         let Some(client) = asking else { return };
-        let scopes = admission.redeemed_with(&client, proof);
-        match with_userinfo(client.clone(), &self.claims, proof.access_token, scopes.is_some()).await {
-            Ok(claims) => {
-                (self.claims, self.has_other_scopes) = (claims, scopes.is_some_and(|own| own.has_others));
-                let named = LoginClient {
-                    issuer: client.issuer.clone(),
-                    id: client.id.clone(),
-                    scopes: client.scopes.clone(),
-                };
-                self.complete_for =
-                    scopes.filter(|own| own.has_needed).map(|own| named.with_groups(own.has_groups));
-            }
+        let is_redeemed = admission.has_redeemed(&client, proof);
+        match with_userinfo(client.clone(), &self.claims, proof.access_token, is_redeemed).await {
+            Ok(claims) => self.claims = claims,
             Err(why) => self.userinfo_fault = Some(why),
         }
         for Verdict { candidate: Candidate { rule, .. }, matched, .. } in &mut self.verdicts {

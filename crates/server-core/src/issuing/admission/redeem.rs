@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use certus_ca::{AdmissionRule, Candidate, Login, LoginClient};
+use certus_ca::{AdmissionRule, Candidate};
 use certus_pki::defaults::RULE_TOKEN_BYTES_MAX;
 use certus_pki::{Diagnostic, Sha256, error_code};
 use certus_sources::oidc::{Code, ProviderClient, redeem};
@@ -18,48 +18,6 @@ use super::{Admission, Proof};
 pub(super) const AT_ONCE: usize = 64;
 /// A code counts as this many calls in the rate limit of its network: providers throttle a manager's address.
 const COST: usize = 5;
-/// Google puts this before `email` and `profile` in a token response.
-const GOOGLE_SCOPE: &str = "https://www.googleapis.com/auth/userinfo.";
-
-/// The scopes that a manager saw granted. Each has its own tag.
-#[derive(Clone, Copy)]
-pub(super) struct Scopes {
-    /// `email`, `profile` and all that the client's rules name: UserInfo then has all her addresses.
-    pub(super) has_needed: bool,
-    /// The default scope `groups`.
-    pub(super) has_groups: bool,
-    /// One that no login asks for.
-    pub(super) has_others: bool,
-}
-
-impl Scopes {
-    fn of(granted: &str, client: &ProviderClient) -> Scopes {
-        let short = |scope: &str| scope.strip_prefix(GOOGLE_SCOPE).unwrap_or(scope).to_owned();
-        let granted = Vec::from_iter(granted.split(' ').map(short));
-        let needed =
-            Vec::from_iter(client.scopes.iter().map(String::as_str).chain(["email", "profile"]).map(short));
-        let is_default = |scope: &str| client.adds_usual_scopes && scope == LoginClient::GROUPS;
-        let is_asked = |scope: &str| is_default(scope) || needed.iter().any(|own| own == scope);
-        Scopes {
-            has_needed: needed.iter().all(|scope| granted.contains(scope)),
-            has_groups: Login::custom_scopes(&granted).any(is_default),
-            has_others: !Login::custom_scopes(&granted).all(is_asked),
-        }
-    }
-
-    /// Returns every possible value.
-    fn all() -> impl Iterator<Item = Scopes> {
-        (0..8).map(|bits| Scopes {
-            has_needed: bits & 1 != 0,
-            has_groups: bits & 2 != 0,
-            has_others: bits & 4 != 0,
-        })
-    }
-
-    fn flags(self) -> [bool; 3] {
-        [self.has_needed, self.has_groups, self.has_others]
-    }
-}
 
 impl Admission {
     /// Returns the provider's response; `None` if no rule lets the managers call that provider. `log` gets its refusal.
@@ -95,9 +53,7 @@ impl Admission {
         }
         Ok(Some(match response {
             Ok(tokens) => v1::RedeemCodeReply {
-                tag: self
-                    .tag(&client, &tokens.id, &tokens.access, Scopes::of(&tokens.scope, &client))
-                    .unwrap_or_default(),
+                tag: self.tag(&client, &tokens.id, &tokens.access).unwrap_or_default(),
                 id_token: tokens.id.to_string(),
                 access_token: tokens.access.to_string(),
                 ..Default::default()
@@ -110,28 +66,19 @@ impl Admission {
         }))
     }
 
-    /// Returns the scopes of both tokens, if a manager has got them in one response to `client`.
-    pub(super) fn redeemed_with(&self, client: &ProviderClient, proof: Proof<'_>) -> Option<Scopes> {
-        Scopes::all().find(|scopes| {
-            self.tag(client, proof.token, proof.access_token, *scopes)
-                .is_some_and(|own| verify_slices_are_equal(&own, proof.tag).is_ok())
-        })
+    /// Returns true if a manager has got both tokens in one response to `client`.
+    pub(super) fn has_redeemed(&self, client: &ProviderClient, proof: Proof<'_>) -> bool {
+        self.tag(client, proof.token, proof.access_token)
+            .is_some_and(|own| verify_slices_are_equal(&own, proof.tag).is_ok())
     }
 
-    /// A manager that was reported as compromised lacks the newest salt. A tag ends when the client's scopes change.
-    fn tag(
-        &self,
-        client: &ProviderClient,
-        id_token: &str,
-        access_token: &str,
-        scopes: Scopes,
-    ) -> Option<Vec<u8>> {
+    /// A manager that was reported as compromised lacks the newest salt.
+    fn tag(&self, client: &ProviderClient, id_token: &str, access_token: &str) -> Option<Vec<u8>> {
         let cluster = self.state.read(|view| certus_ca::cluster_state(view)).ok()??;
-        let hashes = [client.issuer.as_str(), &client.id, &client.scopes.join(" "), id_token, access_token]
+        let hashes = [client.issuer.as_str(), &client.id, id_token, access_token]
             .map(|text| *Sha256::of(text.as_bytes()).as_bytes());
         let key = self.dir.cluster_key().ok()?;
-        let input = [hashes.as_flattened(), &scopes.flags().map(u8::from)].concat();
-        Some(key.derived_secret("certus login tokens", &input, cluster.salts()).ok()?.to_vec())
+        Some(key.derived_secret("certus login tokens", hashes.as_flattened(), cluster.salts()).ok()?.to_vec())
     }
 }
 
@@ -148,29 +95,4 @@ pub(super) fn client_of(rule: &AdmissionRule, candidates: &[Candidate]) -> Optio
         adds_usual_scopes: rule.has_default_scopes_among(candidates.iter().map(|one| &one.rule)),
         ..ProviderClient::default()
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_login_needs_every_scope_that_can_have_an_address() {
-        for (granted, named, expected) in [
-            ("openid email profile", "", [true, false, false]),
-            ("https://www.googleapis.com/auth/userinfo.email profile", "email", [true, false, false]),
-            ("openid email profile directory", "directory", [true, false, false]),
-            ("openid email profile", "directory", [false; 3]),
-            ("openid email", "email", [false; 3]),
-            ("openid email profile groups", "", [true, true, false]),
-            ("openid email profile groups", "email", [true, false, true]),
-            ("openid email profile directory", "", [true, false, true]),
-            ("", "", [false; 3]),
-        ] {
-            let scopes = named.split_whitespace().map(str::to_owned).collect();
-            let client =
-                ProviderClient { scopes, adds_usual_scopes: named.is_empty(), ..ProviderClient::default() };
-            assert_eq!(Scopes::of(granted, &client).flags(), expected, "{granted}");
-        }
-    }
 }

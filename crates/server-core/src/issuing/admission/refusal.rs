@@ -1,6 +1,6 @@
 //! Tells a caller why no rule admits its token. A refusal has the token's claims, and no rule's values.
 
-use certus_ca::{AddressClaims, Difference, NameSource, NoRule, Refusal, RuleRefusal, Wish};
+use certus_ca::{AddressClaims, AdmissionRule, Difference, NoRule, Refusal, RuleRefusal, Wish};
 use certus_pki::escape::shorten;
 use certus_pki::{Diagnostic, Explain, NodeId, Role, error_code};
 
@@ -17,7 +17,6 @@ const UNTOLD: [&str; 9] = ["exp", "iat", "nbf", "jti", "nonce", "at_hash", "c_ha
 
 const INCOMPLETE: &str = "the managers did not get all your claims from the identity provider";
 const ASK_AGAIN: &str = "log in again. If that fails too, an admin checks that the provider's token and UserInfo endpoints answer the managers, and that UserInfo is not signed";
-const LIMIT_BLOCKS: &str = "an admin limits each address in `certus block list` to the claims that have it, with `certus block add ADDRESS --as CLAIM`, or replaces it by a block of the person's id";
 
 impl Judgement {
     pub(super) fn refusal(&self, why: NoRule, wish: &Wish<'_>) -> Diagnostic {
@@ -49,11 +48,14 @@ impl Judgement {
         }
     }
 
-    /// Refuses a login while UserInfo is down, if it might show a blocked address or choose another rule.
-    pub(super) fn during_outage(&self, wish: &Wish<'_>) -> Option<Diagnostic> {
+    /// Refuses a login while UserInfo is down, if it might show a blocked address, give a group, or choose another rule.
+    pub(super) fn during_outage(&self, rule: &AdmissionRule, wish: &Wish<'_>) -> Option<Diagnostic> {
         self.userinfo_fault.as_ref().filter(|fault| fault.code == error_code::UNREACHABLE)?;
         let mut others = self.logins().filter_map(|verdict| verdict.matched.as_ref().err());
-        let hint = if self.lacks_address() {
+        // A login with fewer groups would revoke her other logins.
+        let lacks_groups =
+            rule.groups.iter().any(|group| self.claims.values(&group.condition.claim).is_empty());
+        let hint = if self.lacks_address() || lacks_groups {
             ASK_AGAIN.to_owned()
         } else if wish.rule.is_none() && others.any(|all| all.iter().all(|one| one.actual.is_empty())) {
             format!("{ASK_AGAIN}. A rule that needs no claim from there works with --rule NAME")
@@ -63,20 +65,16 @@ impl Judgement {
         Some(self.with_userinfo_fault(Diagnostic::new(error_code::NO_RULE_ADMITS, INCOMPLETE)).hint(hint))
     }
 
-    /// Refuses a person whom the blocks of addresses cannot be compared with. `missed` has a claim that she lacks.
-    pub fn without_address(&self, withheld: AddressClaims, missed: Option<&NameSource>) -> Diagnostic {
-        let message = "the cluster blocks people by e-mail address, and this login lacks a claim that could contain one";
+    /// Refuses a person whose login lacks address claims of her rule: a block could not find her.
+    pub fn without_address(&self, missing: AddressClaims, rule: &NodeId) -> Diagnostic {
         let why =
-            Diagnostic::new(error_code::NO_RULE_ADMITS, message).fact("missing", withheld.names().join(", "));
-        if let Some(source) = missed.filter(|_| self.complete_for.is_some()) {
-            return why.fact("because", shorten(&source.to_string(), FIRST_VALUE_CHARS_SHOWN)).hint("an admin lets your rule get that claim, by a scope or at the provider. If the rule gets every user name that there is, the admin adds it again with --replace --all-user-names");
-        }
+            Diagnostic::new(error_code::NO_RULE_ADMITS, "this login lacks a claim with your e-mail address")
+                .fact("missing", missing.names().join(", "));
         self.with_userinfo_fault(why).hint(match self.userinfo_fault {
             Some(_) => ASK_AGAIN.to_owned(),
-            None if self.logins().all(|one| one.candidate.rule.keys.is_some()) => format!("if your ID token cannot have it, {LIMIT_BLOCKS}"),
             None => format!(
-                "log in again with a current certus. If that fails too, an admin checks that the provider grants `email`, `profile` and \
-                 the rule's other scopes. If you have no such claim, {LIMIT_BLOCKS}"
+                "verify your address at the provider, and grant all scopes. If your account has no such claim, an admin \
+                 names another: certus admit add {rule} --replace --address-claim CLAIM …"
             ),
         })
     }

@@ -120,6 +120,7 @@ impl ServiceAccounts {
                 token_lifetime_max: defaults::RULE_TOKEN_LIFETIME_MAX,
                 role: Role::Worker,
                 grant: Grant::None,
+                groups: Vec::new(),
                 id: None,
                 names: names.clone(),
                 lifetime: None,

@@ -40,14 +40,19 @@ fn of_node(
     }
     let traffic = v1::Traffic::decode(&*report.rest).unwrap_or_default();
     list.unknown.extend((traffic.off || traffic.incomplete).then(|| node.clone()));
-    for v1::Endpoint { name, allow, settings, .. } in traffic.endpoints.into_iter().filter(|one| !one.dialed)
+    for v1::Endpoint { name, allow, settings, address, transport, other_trust, .. } in
+        traffic.endpoints.into_iter().filter(|one| !one.dialed)
     {
         let v1::EndpointSettings { service, follows_rules, .. } = settings.unwrap_or_default();
         // Only a member speaks for a service: another worker could have rules suggested for it.
         if service.is_empty() || (is_wanted(&service) && served.contains(&service)) {
             let rows = report.rows.iter().filter(|row| with_callers && !row.is_dialed && *row.name == name);
             let callers = rows.filter_map(caller).collect();
+            let (address, transport) =
+                if service.is_empty() && !other_trust { (address, transport) } else { Default::default() };
             list.listeners.push(v1::ListenerUse {
+                address,
+                transport,
                 service,
                 name,
                 follows_rules,

@@ -124,6 +124,12 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             facts.extend(
                 rule.login.iter().flat_map(|login| &login.redirects).map(|uri| ("redirect", uri.clone())),
             );
+            facts.extend(rule.groups.iter().map(|group| {
+                ("group", format!("{}:{}={}", group.name, group.condition.claim, group.condition.expected()))
+            }));
+            facts.extend(
+                rule.named_address_claims().map(|claims| ("address claims", claims.names().join(", "))),
+            );
             facts.extend(rule.has_all_user_names().then(|| ("all_user_names", "true".to_owned())));
             let files = [("roots", &rule.roots), ("keys", &rule.keys)]
                 .into_iter()
@@ -197,6 +203,14 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
                 "access_changed",
                 [service, list("removed", removed.iter()), list("added", added.iter())].concat(),
             )
+        }
+        LifeCycleEvent::AccessGranted(certus_ca::access::AccessGrant { to, from, until, reason, .. }) => {
+            let rule =
+                [("service", to.to_string()), ("from", from.to_string()), ("until", until.to_string())];
+            ("access_granted", [&rule[..], &[("reason", reason.clone())]].concat())
+        }
+        LifeCycleEvent::AccessRevoked { to, from } => {
+            ("access_revoked", [fact("service", to), vec![("from", from.to_string())]].concat())
         }
         LifeCycleEvent::FileApplied { services } => {
             ("file_applied", vec![("services with changed access", services.to_string())])

@@ -1,17 +1,19 @@
-//! The calls about access: the list of rules, the access log, and a cluster's file.
+//! The calls about access: the list of rules, grants, the access log, and a cluster's file.
 
 mod callers;
 mod file;
+mod grants;
 mod log;
 mod plan;
 mod provider_keys;
 mod steps;
+mod targets;
 #[cfg(test)]
 mod tests;
 
 use certus_ca::access;
 use certus_client::view::format::{named, short_node};
-use certus_pki::{ServiceName, SpiffeId};
+use certus_pki::{Epoch, ServiceName, SpiffeId};
 use certus_server_core::state::group::REPLY_WITHIN;
 use certus_server_core::state::manager_clients::ManagerClient;
 use certus_server_core::state::replicated_state::StateError;
@@ -35,15 +37,18 @@ impl Cluster {
         let service = service.transpose()?;
         let state = &self.context.state;
         let is_current = !state.may_lag() || state.catch_up().await;
-        let (rules, withheld) = state.scan(|view| {
+        let (rules, mut grants, withheld) = state.scan(|view| {
             let rules = match &service {
                 Some(service) => access::rules_of(view, std::slice::from_ref(service))?,
                 None => access::all_rules(view)?,
             };
-            Ok((rules, access::is_withheld(view)?))
+            Ok((rules, access::all_grants(view)?, access::is_withheld(view)?))
         })?;
+        grants
+            .retain(|grant| state.now() < grant.until && service.as_ref().is_none_or(|own| grant.to == *own));
         let mut list = v1::AccessList {
             rules: rules.iter().map(rule_to_wire).collect(),
+            grants: grants.iter().map(grants::to_wire).collect(),
             withheld,
             ..Default::default()
         };
@@ -75,6 +80,9 @@ impl Cluster {
             let (cluster, now) = (&self.context.identity.cluster, state.now());
             let known = state.scan(|view| callers::identify(view, cluster, &listeners, now))?;
             let traffic = plan::Traffic { cluster, listeners: &listeners, known: &known, now };
+            // Temporary access must not become a lasting rule.
+            let granted = grants.iter().map(|grant| (grant.to.clone(), grant.rule()));
+            let rules = rules.iter().map(|(to, rule)| (to.clone(), rule.clone())).chain(granted).collect();
             list.suggested = traffic.suggest(&rules, &mut list.notes).iter().map(rule_to_wire).collect();
         } else {
             list.listeners = listeners;
@@ -85,8 +93,11 @@ impl Cluster {
     /// Returns a note for the members of services, or of `service`, that may enforce earlier rules.
     async fn unconfirmed(&self, service: Option<&ServiceName>) -> Result<Vec<String>, Status> {
         let state = &self.context.state;
-        let Some(applied) = state.read(|view| access::last_applied(view))? else { return Ok(Vec::new()) };
-        let request = v1::EnforcementRequest { epoch: Some(epoch_to_wire(applied.epoch)), wait_ms: 0 };
+        let version = state.read(|view| access::version(view))?;
+        if version == Epoch::default() {
+            return Ok(Vec::new());
+        }
+        let request = v1::EnforcementRequest { epoch: Some(epoch_to_wire(version)), wait_ms: 0 };
         let Ok(reply) = enforcement::cluster_wide(&self.context, request).await else {
             return Ok(vec!["the managers cannot tell which workers enforce these rules".to_owned()]);
         };
@@ -141,16 +152,20 @@ impl Cluster {
             };
             let Ok(service) = settings.service.parse::<ServiceName>() else { continue };
             state.read(|view| {
-                let Some(applied) = access::last_applied(view)? else { return Ok(()) };
+                let granted = access::grants_of(view, &service)?.into_iter().map(|grant| grant.at);
+                let Some(changed_at) = granted.chain(access::last_applied(view)?.map(|last| last.at)).max()
+                else {
+                    return Ok(());
+                };
                 let allow =
-                    access::rules_of(view, std::slice::from_ref(&service))?.allow(&service, state.now());
+                    access::enforced(view, std::slice::from_ref(&service))?.allow(&service, state.now());
                 let allow = Some(condition_to_wire(&if settings.uses_tokens {
                     allow.requiring_tokens()
                 } else {
                     allow
                 }));
                 if allow != endpoint.allow && !access::is_withheld(view)? {
-                    (endpoint.allow, settings.since) = (allow, settings.since.max(applied.at.secs()));
+                    (endpoint.allow, settings.since) = (allow, settings.since.max(changed_at.secs()));
                 }
                 Ok(())
             })?;

@@ -1,9 +1,9 @@
 //! Lists blocks, and reads the requests that set and end them.
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{AddressClaims, Block, BlockTarget, LifeCycleCommand, TokenSubject};
+use certus_ca::{Block, BlockTarget, LifeCycleCommand, TokenSubject};
 use certus_pki::escape::shorten;
-use certus_pki::{Diagnostic, Grant, NodeId, Role, SpiffeId, error_code};
+use certus_pki::{Diagnostic, NodeId, Role, SpiffeId, error_code};
 use certus_wire::v1::{self, block_target::Kind};
 use tonic::Status;
 
@@ -32,33 +32,8 @@ impl Cluster {
         block: &v1::SetBlock,
         by: SpiffeId,
     ) -> Result<LifeCycleCommand, Status> {
-        let is_address =
-            matches!(block.target.as_ref().and_then(|target| target.kind.as_ref()), Some(Kind::Address(_)));
-        if !is_address && !block.claims.is_empty() {
-            let why = Diagnostic::new(error_code::USAGE, "--as is only for an address, NAME@DOMAIN");
-            return Err(refuse(
-                why.hint("block the person's id, without --as; `certus cluster operators` lists the ids"),
-            ));
-        }
         let reason = certus_wire::reason(block.reason)?;
         let (target, message) = (self.block_target(block.target.as_ref())?, block.message.clone());
-        match &target {
-            BlockTarget::Address(address) if !block.claims.is_empty() => {
-                let required = block.claims.iter().map(|name| claim_named(name)).collect::<Result<_, _>>()?;
-                return Ok(LifeCycleCommand::BlockAddress {
-                    address: address.clone(),
-                    required,
-                    reason,
-                    message,
-                    by,
-                });
-            }
-            BlockTarget::Address(address) if self.grant_of(&by, Grant::None)? == Grant::Admin => {
-                let question = self.context.state.scan(|view| question_about_claims(view, address));
-                question?.map_or(Ok(()), |why| Err(refuse(&why)))?;
-            }
-            _ => {}
-        }
         Ok(LifeCycleCommand::Block { target, reason, message, by })
     }
 
@@ -95,40 +70,6 @@ impl Cluster {
     }
 }
 
-fn claim_named(name: &str) -> Result<AddressClaims, Status> {
-    let found =
-        AddressClaims::NAMED.into_iter().chain([("all", AddressClaims::ALL)]).find(|(own, _)| *own == name);
-    found.map(|(_, claims)| claims).ok_or_else(|| {
-        let why = Diagnostic::new(error_code::USAGE, "blocks do not read addresses from this claim");
-        refuse(why.compared(AddressClaims::ALL.names().join(", "), shorten(name, 80)))
-    })
-}
-
-/// Returns the error that asks for `--as`, if a new block in all claims would probably lock out the people of a rule.
-fn question_about_claims(view: &dyn View, address: &str) -> Result<Option<Diagnostic>, StoreError> {
-    if !certus_ca::is_address(address) || certus_ca::block(view, &BlockTarget::address(address))?.is_some() {
-        return Ok(None);
-    }
-    let Some(rule) = certus_ca::rule_without_complete_logins(view, address)? else { return Ok(None) };
-    let seen = certus_ca::claims_with_address(view, address)?.names().join(", ");
-    let why = Diagnostic::new(error_code::OUT_OF_BOUNDS, "nothing was blocked: it is not known which claims contain this address at the identity provider")
-        .fact("because", format!("no login through the rule {rule} has proven that it shows all claims, so a block in all claims may refuse everybody who uses that rule"))
-        .fact("claims", AddressClaims::ALL.names().join(", "))
-        .fact("seen in", if seen.is_empty() { "no login".to_owned() } else { format!("{seen}; the person may have withheld other claims") });
-    let sources = certus_ca::name_sources(view)?;
-    let missed = certus_ca::admission_rule(view, &rule)?
-        .and_then(|record| sources.missed_by(&record.rule).next().cloned());
-    let why = missed.into_iter().fold(why, |why, source| {
-        why.fact(
-            "user names",
-            format!("{source}. Make the rule request them too. If it already gets every user name, give it --all-user-names"),
-        )
-    });
-    Ok(Some(why.hint(format!(
-        "name each such claim; every login must then show them: certus block add {address} --as CLAIM[,CLAIM]. If in doubt: --as all"
-    ))))
-}
-
 /// Converts a block to the protocol's message.
 pub(in crate::api) fn block_to_wire(view: &dyn View, block: Block) -> Result<v1::Block, StoreError> {
     let subject = |subject: TokenSubject| v1::TokenSubject { issuer: subject.issuer, subject: subject.sub };
@@ -152,6 +93,5 @@ pub(in crate::api) fn block_to_wire(view: &dyn View, block: Block) -> Result<v1:
         message: block.message,
         addresses,
         unmatched: false,
-        claims: block.required.names().into_iter().map(str::to_owned).collect(),
     })
 }

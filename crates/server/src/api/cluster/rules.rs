@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use certus_ca::{
-    AdmissionRule, Candidate, Command, Condition, CreateToken, LifeCycleCommand, Login, NoRule, Reach,
-    RuleIssuer, TokenSubject, Wish,
+    AddressClaims, AdmissionRule, Candidate, Command, Condition, CreateToken, GroupMapping, LifeCycleCommand,
+    Login, NoRule, Reach, RuleIssuer, TokenSubject, Wish,
 };
 use certus_pki::{ClusterName, Diagnostic, Lifetime, Role, SpiffeId, UnixTime, defaults, error_code};
 use certus_server_core::issuing::admission::Proof;
@@ -100,10 +100,14 @@ impl Cluster {
                     admitted.push((node.identity.id, admission));
                 }
             }
-            let user_names = (certus_ca::name_sources(view)?, certus_ca::required_claims(view)?);
-            Ok((certus_ca::cluster_state(view)?, certus_ca::admission_rules(view)?, admitted, user_names))
+            let records = certus_ca::admission_rules(view)?;
+            let needed = records
+                .iter()
+                .map(|record| Ok((record.version, certus_ca::address_claims(view, &record.rule)?)));
+            let needed = needed.collect::<Result<BTreeMap<_, _>, _>>()?;
+            Ok((certus_ca::cluster_state(view)?, records, admitted, needed))
         });
-        let (cluster, records, admitted, (sources, required)) = read?;
+        let (cluster, records, admitted, needed) = read?;
         let listed = context.admission.candidates_of(records.clone()).into_iter().map(|candidate| {
             let rule = candidate.rule;
             let record = records.iter().find(|record| Some(record.version) == candidate.version);
@@ -114,15 +118,9 @@ impl Cluster {
                 None => admission.rule.is_none() && admission.subject.sub == account,
             };
             let own: Vec<_> = admitted.iter().filter(|(_, admission)| is_by_it(admission)).collect();
-            let missed = Vec::from_iter(sources.missed_by(&rule).filter(|one| one.claims.overlaps(required)));
-            let needed = required.among(missed.iter().map(|one| one.claims).collect());
+            let needed = candidate.version.and_then(|version| needed.get(&version));
             v1::AdmissionRule {
-                needed_claims: needed.names().into_iter().map(str::to_owned).collect(),
-                needed_because: missed
-                    .iter()
-                    .min_by_key(|one| one.is_presumed)
-                    .map(ToString::to_string)
-                    .unwrap_or_default(),
+                needed_claims: needed.iter().flat_map(|claims| claims.names()).map(str::to_owned).collect(),
                 by: record.map(|record| record.by.to_string()).unwrap_or_default(),
                 version: candidate.version.unwrap_or_default(),
                 has_own_lifetime: rule.lifetime.is_some(),
@@ -294,6 +292,14 @@ pub(super) fn from_wire(rule: v1::AdmissionRule, cluster: &ClusterName) -> Resul
         claim: claim.name,
         values: [vec![claim.value], claim.alternatives].concat(),
     };
+    let group = |v1::GroupMapping { name, claim, value }| {
+        Ok(GroupMapping {
+            name: parsed("group", &name)?,
+            condition: Condition { claim, values: vec![value] },
+        })
+    };
+    let address_claims =
+        rule.address_claims.iter().map(|name| address_claim(name)).collect::<Result<Vec<_>, _>>()?;
     let issuer = RuleIssuer::from(rule.issuer.as_str());
     let has_default_audience = rule.audience.is_empty() && issuer != RuleIssuer::Pods;
     Ok(AdmissionRule {
@@ -306,7 +312,8 @@ pub(super) fn from_wire(rule: v1::AdmissionRule, cluster: &ClusterName) -> Resul
             client_secret: rule.client_secret,
             scopes: rule.scopes,
             redirects: rule.redirects,
-            has_all_user_names: rule.has_all_user_names,
+            address_claims: address_claims.into_iter().reduce(AddressClaims::with),
+            has_all_user_names: false,
         }),
         claims: rule.claims.into_iter().map(condition).collect(),
         token_lifetime_max: given(rule.token_lifetime_max_secs).unwrap_or(defaults::RULE_TOKEN_LIFETIME_MAX),
@@ -314,13 +321,33 @@ pub(super) fn from_wire(rule: v1::AdmissionRule, cluster: &ClusterName) -> Resul
         grant: parsed("grant", &rule.grant)?,
         id: text(rule.id),
         names: rule.names,
+        groups: rule.groups.into_iter().map(group).collect::<Result<_, Malformed>>()?,
         lifetime: given(rule.lifetime_secs),
     })
 }
 
+/// The address claim of a rule that requires none.
+const NO_CLAIM: &str = "none";
+
+fn address_claim(name: &str) -> Result<AddressClaims, Malformed> {
+    let mut known = AddressClaims::NAMED.into_iter().chain([(NO_CLAIM, AddressClaims::NONE)]);
+    let unknown =
+        || Malformed::Field { field: "address_claims", why: "no such claim has addresses".to_owned() };
+    known.find(|(own, _)| *own == name).map(|(_, claim)| claim).ok_or_else(unknown)
+}
+
 pub(super) fn to_wire(rule: AdmissionRule) -> v1::AdmissionRule {
     let for_people = rule.login.is_some();
-    let Login { client_secret, scopes, redirects, has_all_user_names } = rule.login.unwrap_or_default();
+    let Login { client_secret, scopes, redirects, address_claims, .. } = rule.login.unwrap_or_default();
+    let address_claims = match address_claims {
+        Some(AddressClaims::NONE) => vec![NO_CLAIM],
+        named => named.map(AddressClaims::names).unwrap_or_default(),
+    };
+    let groups = rule.groups.into_iter().flat_map(|GroupMapping { name, condition }| {
+        let group =
+            move |value| v1::GroupMapping { name: name.to_string(), claim: condition.claim.clone(), value };
+        condition.values.into_iter().map(group)
+    });
     let claim = |Condition { claim, values }| {
         let mut values = values.into_iter();
         v1::Claim { name: claim, value: values.next().unwrap_or_default(), alternatives: values.collect() }
@@ -335,7 +362,8 @@ pub(super) fn to_wire(rule: AdmissionRule) -> v1::AdmissionRule {
         client_secret,
         scopes,
         redirects,
-        has_all_user_names,
+        address_claims: address_claims.into_iter().map(str::to_owned).collect(),
+        groups: groups.collect(),
         claims: rule.claims.into_iter().map(claim).collect(),
         token_lifetime_max_secs: rule.token_lifetime_max.secs(),
         role: rule.role.to_string(),

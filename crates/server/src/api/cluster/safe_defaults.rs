@@ -1,6 +1,6 @@
 //! Enables the feature `safe-defaults` when a request needs it. While a manager of 0.1.0 remains, the request goes on without it.
 
-use certus_ca::{Amendment, Command};
+use certus_ca::{Amendment, BlockTarget, Command, LifeCycleCommand};
 use certus_pki::{Feature, SpiffeId};
 use certus_server_core::state::features::{commands_to_use, require_support, try_features};
 use tonic::Status;
@@ -47,7 +47,9 @@ impl Cluster {
         match (state.preview(commands).await, state.preview(&[&adoption[..], commands].concat()).await) {
             (Ok(_), Err(refused)) => return Err(refuse(&refused)),
             (without, Ok(with)) if without.as_ref().ok() != Some(&with) => {}
-            _ if commands.iter().any(|command| command.feature() == Some(Feature::SafeDefaults)) => {}
+            _ if commands.iter().any(|command| {
+                command.feature() == Some(Feature::SafeDefaults) || blocks_address(command)
+            }) => {}
             _ => return Ok(Vec::new()),
         }
         if is_dry_run {
@@ -57,4 +59,9 @@ impl Cluster {
         try_features(managers, Feature::SafeDefaults).await?;
         Ok(Vec::new())
     }
+}
+
+/// Without the feature, the block of an address makes demands on the logins of other people.
+fn blocks_address(command: &Command) -> bool {
+    matches!(command, Command::LifeCycle(LifeCycleCommand::Block { target: BlockTarget::Address(_), .. }))
 }

@@ -309,8 +309,8 @@ impl Watcher<'_> {
                 return Ok(None);
             }
             let rules =
-                access::rules_of(view, services)?.iter().map(certus_wire::access::rule_to_wire).collect();
-            // Before the first `apply`, this replaces any rules that a compromised manager has sent.
+                access::enforced(view, services)?.iter().map(certus_wire::access::rule_to_wire).collect();
+            // Before the first rule, this replaces any rules that a compromised manager has sent.
             let version = if version == Epoch::default() { certus_ca::epoch(view)? } else { version };
             Ok(Some(v1::AccessRules { rules, version: Some(certus_wire::epoch_to_wire(version)) }))
         });

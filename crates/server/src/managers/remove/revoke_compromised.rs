@@ -17,7 +17,7 @@ use crate::managers::remove::removal::{Removal, Removed};
 pub(crate) struct CompromiseCleanup {
     /// The number of revoked tokens.
     pub(crate) tokens: u32,
-    /// The clients with a grant that were revoked.
+    /// The clients that were revoked.
     pub(crate) clients: Vec<SpiffeId>,
 }
 

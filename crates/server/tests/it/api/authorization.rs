@@ -132,6 +132,7 @@ fn effect(call: &str) -> Effect {
         | "Cluster/ListAccess"
         | "Cluster/Plan"
         | "Cluster/ListCalls"
+        | "Cluster/ListTargets"
         | "Cluster/ListWaiting"
         | "Cluster/ListAccounts"
         | "Cluster/ListRestored"
@@ -167,6 +168,7 @@ fn effect(call: &str) -> Effect {
         | "Cluster/SetSettings"
         | "Cluster/SetWebhook"
         | "Cluster/Apply"
+        | "Cluster/GrantAccess"
         | "Cluster/AcceptClocks"
         | "Cluster/EndStep"
         | "Cluster/CompanyRoot"
@@ -228,6 +230,20 @@ async fn read_changes_nothing() {
             };
             let refused = make(channel.clone(), call).await;
             assert_eq!(refused != Some(error_code::PERMISSION_DENIED), permitted, "{call} by {grant}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_without_a_grant_reads_only_what_she_needs_to_connect() {
+    let cluster = Cluster::start().await;
+    let channel = tonic_channel(&cluster, &client(&cluster, Grant::None).await).await;
+    let open = ["Bundle", "ListManagers", "RevocationLists", "ListTargets"];
+    for call in certus_wire::CALLS {
+        let name = call.rsplit('/').next().unwrap();
+        if effect(call) != Effect::Other || name == "Watch" {
+            let refused = make(channel.clone(), call).await;
+            assert_eq!(refused != Some(error_code::PERMISSION_DENIED), open.contains(&name), "{call}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Blocks of addresses, and the logins that may withhold one.
+//! Blocks of addresses, and the inference about hidden addresses in logs from before the feature `safe-defaults`.
 
 use certus_pki::{Feature, Grant, Lifetime, Reason, Role, SpiffeId};
 use certus_subjects::blocks::{self, Absence, AddressClaims, BlockTarget};
@@ -26,9 +26,9 @@ const UPN: AddressClaims = AddressClaims::UPN;
 
 const ALL: AddressClaims = AddressClaims::ALL;
 
-/// Returns a world in which `staff` is a rule for people.
+/// Returns a world of 0.1.0 in which `staff` is a rule for people.
 pub(super) fn world_with_people(grant: Grant) -> World {
-    let mut world = world();
+    let mut world = world_with(|feature| *feature != Feature::SafeDefaults);
     set(&mut world, AdmissionRule { login: Some(Login::default()), ..rule("staff", Role::Client, grant) });
     world
 }
@@ -45,7 +45,9 @@ fn log_in(
         .map(|own| if own == claim { address.to_owned() } else { String::new() })
         .into();
     let subject = request(world, "staff", name).subject;
-    let absence = Absence { client: LoginClient::default(), claims: NONE };
+    let client =
+        LoginClient { issuer: subject.issuer.clone(), id: "spiffe://prod".into(), scopes: Vec::new() };
+    let absence = Absence { client, claims: NONE };
     run(world, LifeCycleCommand::RecordLogin { subject, shown, absence, by_claim, by: manager("m1") })
         .unwrap();
     join(world, "staff", name).ok().map(|issued| issued.cert)
@@ -92,7 +94,7 @@ fn an_address_finds_a_login_of_an_earlier_version_by_its_id() {
 
 #[test]
 fn an_address_logs_out_the_earlier_logins_that_may_have_it() {
-    let mut world = world_with(|feature| *feature != Feature::Withdrawals);
+    let mut world = world_with(|feature| ![Feature::Withdrawals, Feature::SafeDefaults].contains(feature));
     let login = Some(Login::default());
     set(&mut world, AdmissionRule { login: login.clone(), ..rule("staff", Role::Client, Grant::Read) });
     set(
@@ -205,25 +207,25 @@ fn i10_a_block_closes_the_tokens_of_an_expired_login_that_may_have_its_address()
 }
 
 #[test]
-fn i10_no_login_makes_a_block_require_less() {
-    // Ann's claim with the address and what her login shows, what bob's shows, and whether the operator is asked.
-    for (ann, bob, asks) in [
-        (None, None, false),
-        (None, Some(ALL), false),
-        (None, Some(EMAIL), true),
-        (Some(("email", EMAIL)), None, false),
-        (Some(("upn", UPN)), None, false),
-        (Some(("email", EMAIL)), Some(EMAIL), true),
-        (Some(("email", EMAIL)), Some(ALL), false),
-        (Some(("upn", ALL)), Some(EMAIL), false),
+fn an_upgraded_rule_keeps_the_claims_that_its_logins_have_shown() {
+    // The claim with the address of each login and what that has shown, and the claims that a block requires.
+    for (logins, blocked, expected) in [
+        (&[][..], None, EMAIL),
+        (&[("upn", ALL), ("upn", ALL)], None, UPN),
+        (&[("email", ALL), ("upn", ALL)], None, NONE),
+        (&[("email", ALL), ("upn", UPN)], None, NONE),
+        // Withholding a claim does not lift the requirement of an earlier block.
+        (&[("email", ALL), ("upn", UPN)], Some(EMAIL), EMAIL),
     ] {
         let mut world = world_with_people(Grant::Read);
-        ann.map(|(claim, shown)| log_in(&mut world, "ann", (claim, ANN), shown));
-        bob.map(|shown| log_in(&mut world, "bob", ("email", "bob@example.org"), shown));
-        let rule = blocks::rule_without_complete_logins(&world.store, ANN).unwrap();
-        assert_eq!(rule.is_some(), asks, "{ann:?}, {bob:?}");
-        run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
-        assert_eq!(required(&world), ALL, "{ann:?}, {bob:?}");
+        for (number, (claim, shown)) in logins.iter().enumerate() {
+            log_in(&mut world, &format!("p{number}"), (claim, &format!("p{number}@example.org")), *shown);
+        }
+        blocked.map(|claims| run(&mut world, block_as(claims, operator())).unwrap());
+        use_feature(&mut world, Feature::SafeDefaults);
+        run(&mut world, block(BlockTarget::address("other@example.org"), operator())).unwrap();
+        let rule = rules::admission_rule(&world.store, &crate::tests::id("staff")).unwrap().unwrap().rule;
+        assert_eq!(blocks::address_claims(&world.store, &rule).unwrap(), expected, "{logins:?}");
     }
 }
 

@@ -22,7 +22,8 @@ use crate::commands::cluster::policy;
 use crate::commands::{admit, workload};
 
 /// The options that are no keys. A file has whole rules, and the URL of a webhook is a secret.
-const LEFT_OUT: [&str; 5] = ["replace", "reset", "notify_file", "notify_format", "no_notify"];
+const LEFT_OUT: [&str; 7] =
+    ["all_user_names", "remove_group", "replace", "reset", "notify_file", "notify_format", "no_notify"];
 
 /// Converts the file at `path` for the managers.
 pub(super) fn to_wire(
@@ -256,7 +257,7 @@ mod tests {
                 "{ISSUER}, claim: {{a: 1.10}}, shared: true, san: a.internal, member_of: [db, '{{team}}'], audience: own"
             ),
             format!(
-                "{ISSUER}, client_id: 0123, public_client_secret: s, scope: [email], all_user_names: true, redirect_uri: 'http://localhost:1/a'"
+                "{ISSUER}, client_id: 0123, public_client_secret: s, scope: [email], address_claim: upn, group: [all, 'dba:g=cn=a,dc=b'], redirect_uri: 'http://localhost:1/a'"
             ),
             "service_account: shop/*, require_review: true, san: shop.example.org, max_token_lifetime: 1h"
                 .to_owned(),

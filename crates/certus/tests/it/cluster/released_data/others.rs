@@ -103,13 +103,14 @@ fn rows_are_kept(others: &Others) {
     let world = &others.site.world;
     others.lists_the_same("cert", "--all");
     others.lists_the_same("node", "--all");
-    // Each list has one rule; so the forbidden workload has none. The fields that are left out count live nodes.
+    // Each list has one rule; so the forbidden workload has none. The fields that are left out count live nodes, except
+    // `all_user_names`: that option no longer has an effect, and is not listed.
     for noun in ["admit", "workload"] {
         let before = read(world, &format!("others/{noun}-list.json"));
         let now = others.run(&format!("{noun} list --json")).ok().json();
         invariant!(now["rules"].as_array().unwrap().len() == 1, "{now:#}");
         for (field, value) in before["rules"][0].as_object().unwrap() {
-            if !["admitted", "nodes", "running", "workers"].contains(&field.as_str()) {
+            if !["all_user_names", "admitted", "nodes", "running", "workers"].contains(&field.as_str()) {
                 assert_eq!(now["rules"][0][field], *value, "{noun} list: {field}");
             }
         }

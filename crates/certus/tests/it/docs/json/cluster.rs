@@ -87,7 +87,20 @@ pub(super) fn nodes(book: &Book) {
     ask("certus apply", &["apply", "cluster.yaml", "--dry-run"]);
     ask("certus apply", &["apply", "cluster.yaml"]);
     ask("certus apply --export", &["apply", "--export"]);
+    ask(
+        "certus access grant",
+        &["access", "grant", "group:dba", "--to", "pay", "--for", "1h", "--reason", "a"],
+    );
     ask("certus access list", &["access", "list"]);
+    world.token("dana.token", &["--id", "dana", "--group", "dba"]);
+    world
+        .line(&format!("--home dana login certus://{} --token-file dana.token", world.manager_address()))
+        .ok();
+    ask("certus connect", &["--home", "dana", "connect"]);
+    let connect = world.daemon(&["--home", "dana", "connect", "pay", "--listen", "0", "--json"]);
+    until("it listens", || connect.out().ends_with("}\n"), || connect.log());
+    book.holds("certus connect --listen", &serde_json::from_str(&connect.out()).unwrap());
+    ask("certus access revoke", &["access", "revoke", "group:dba"]);
     ask("certus access suggest", &["access", "suggest"]);
     ask("certus access log", &["access", "log"]);
     ask("certus service list", &["service", "list"]);
@@ -117,7 +130,19 @@ pub(super) fn nodes(book: &Book) {
     world.write_secret("job.jwt", &world.run(&jwt).ok().stdout);
     ask(
         "certus admit add",
-        &["admit", "add", "ci", "--issuer", "ci", "--keys", "issuer.json", "--claim-any", "sub=job,task"],
+        &[
+            "admit",
+            "add",
+            "ci",
+            "--issuer",
+            "ci",
+            "--keys",
+            "issuer.json",
+            "--claim-any",
+            "sub=job,task",
+            "--group",
+            "a:sub=job",
+        ],
     );
     ask("certus admit list", &["admit", "list"]);
     ask("certus admit test", &["admit", "test", "job.jwt"]);

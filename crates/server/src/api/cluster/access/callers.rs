@@ -50,7 +50,7 @@ pub(super) fn identify(
     Ok(all)
 }
 
-fn find(
+pub(super) fn find(
     view: &dyn View,
     cluster: &ClusterName,
     name: &str,

@@ -157,6 +157,7 @@ impl Cluster {
             .iter()
             .find_map(|step| if let FileStep::Settings(patch) = step { Some(patch) } else { None });
         let issuers = patch.map(|patch| self.before_settings(patch)).transpose()?;
+        // Before the preview, which needs it too.
         use_features(&self.context.managers, Feature::SafeDefaults).await?;
         let commands = Vec::from_iter(steps.iter().map(|step| step.command(&by)));
         let effects = if steps.is_empty() { None } else { state.preview(&commands).await.ok() };

@@ -34,6 +34,14 @@ impl Cluster {
         let ((next, missing), connected) = tokio::join!(copy, context.view.connected_everywhere());
         let workers = connected.keys().filter(|node| node.role == Role::Worker);
         let workers: HashSet<&str> = workers.map(|node| node.id.as_str()).collect();
+        let aliases = match certus_ca::is_address(&request.caller) {
+            true => context.state.scan(|view| certus_ca::clients_with_address(view, &request.caller))?,
+            false => Vec::new(),
+        };
+        let request = &v1::ListCallsRequest {
+            aliases: aliases.iter().map(ToString::to_string).collect(),
+            ..request.clone()
+        };
         let mut list = blocking(|| log.query(request, |id| workers.contains(id), now));
         if let Some(restore) = context.state.read(|view| certus_ca::journal::last_restore(view))? {
             // Workers repeat their recent sums, so such an hour can look whole.

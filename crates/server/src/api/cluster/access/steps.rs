@@ -255,12 +255,17 @@ impl Steps {
     }
 }
 
-/// The order of claims and of names means nothing.
+/// The order of claims, names and groups means nothing.
 fn sorted(rule: &AdmissionRule) -> AdmissionRule {
     let mut rule = rule.clone();
     rule.claims.iter_mut().for_each(|condition| condition.values.sort());
     rule.claims.sort_by(|first, second| (&first.claim, &first.values).cmp(&(&second.claim, &second.values)));
     rule.names.sort();
     rule.names.dedup();
+    rule.groups.sort_by_cached_key(|group| {
+        (group.name.clone(), group.condition.claim.clone(), group.condition.values.clone())
+    });
+    rule.groups.dedup();
+    rule.login.iter_mut().for_each(|login| login.has_all_user_names = false);
     rule
 }

@@ -45,6 +45,7 @@ fn with_traffic<T>(enforced: &str, follows_rules: bool, check: impl FnOnce(&Traf
         ]
         .map(caller)
         .into(),
+        ..Default::default()
     };
     let known =
         BTreeMap::from(["a", "b", "c"].map(|name| (format!("jwt:{name}"), Known::Bearer(name.into()))));

@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use crate::state::group::Managers;
+use crate::state::manager_clients::ManagerClient;
 use certus_os::files::replace::{Replacement, SECRET_MODE, remove_if_exists};
 use certus_pki::defaults::{ACCESS_LOG_KEPT, UNSENT_CALLS_KEPT, UNSENT_CALLS_MAX};
 use certus_pki::{NodeId, UnixTime};
 use certus_runtime::blocking;
-use certus_server_core::state::group::Managers;
-use certus_server_core::state::manager_clients::ManagerClient;
 use certus_wire::traffic::{HOUR_SECS, bound_sum, hour_of};
 use certus_wire::v1;
 use parking_lot::Mutex;
@@ -37,7 +37,7 @@ const COPIED_BYTES: usize = 256 << 10;
 const COPIED_WITHIN: Duration = Duration::from_secs(20);
 
 /// The access log of one manager.
-pub(crate) struct AccessLog {
+pub struct AccessLog {
     folder: PathBuf,
     /// The reports that are not stored yet, by worker.
     unsaved: Mutex<HashMap<NodeId, Unsaved>>,
@@ -55,19 +55,13 @@ struct Unsaved {
 }
 
 impl AccessLog {
-    pub(crate) fn new(manager_dir: &Path) -> AccessLog {
+    pub fn new(manager_dir: &Path) -> AccessLog {
         let folder = manager_dir.join(FOLDER);
         AccessLog { folder, unsaved: Mutex::default(), digests: Mutex::default(), fault: Mutex::default() }
     }
 
     /// Takes the reports of a worker. It speaks only for the services in `member_of`, and for recent hours.
-    pub(crate) fn record(
-        &self,
-        worker: &NodeId,
-        member_of: &[&str],
-        reports: Vec<v1::CallReport>,
-        now: UnixTime,
-    ) {
+    pub fn record(&self, worker: &NodeId, member_of: &[&str], reports: Vec<v1::CallReport>, now: UnixTime) {
         let recent = now.minus(UNSENT_CALLS_KEPT).secs() - HOUR_SECS..=now.secs() + HOUR_SECS;
         let mut all = self.unsaved.lock();
         let own = all.entry(worker.clone()).or_default();
@@ -91,12 +85,12 @@ impl AccessLog {
     }
 
     /// Notes that a worker of an earlier release has calls that it does not count.
-    pub(crate) fn record_gap(&self, worker: &NodeId, now: UnixTime) {
+    pub fn record_gap(&self, worker: &NodeId, now: UnixTime) {
         self.record(worker, &[], vec![partial(0, now)], now);
     }
 
     /// Stores the reports and copies from the other managers, until this one stops.
-    pub(crate) async fn keep(&self, managers: &Managers) {
+    pub async fn keep(&self, managers: &Managers) {
         for turn in (0..SAVES_PER_COPY).cycle() {
             tokio::time::sleep(SAVE_INTERVAL).await;
             blocking(|| self.save());
@@ -115,7 +109,7 @@ impl AccessLog {
     }
 
     /// Merges the other managers' hours before a time. Returns where to go on, and the managers that did not answer.
-    pub(crate) async fn copy(
+    pub async fn copy(
         &self,
         managers: &Managers,
         before: i64,
@@ -143,7 +137,7 @@ impl AccessLog {
     }
 
     /// Answers another manager. Blocks.
-    pub(crate) fn differing(&self, request: &v1::CallHoursRequest) -> v1::CallHourList {
+    pub fn differing(&self, request: &v1::CallHoursRequest) -> v1::CallHourList {
         let theirs: HashMap<_, _> = request.hours.iter().zip(&request.digests).collect();
         let own = self.request(request.before);
         let differing =
@@ -172,7 +166,7 @@ impl AccessLog {
     }
 
     /// Stores the reports. Those that cannot be stored wait for the next time. Blocks.
-    pub(crate) fn save(&self) {
+    pub fn save(&self) {
         // Taken first, so that no query passes the reports that another thread is storing.
         let mut digests = self.digests.lock();
         let mut by_hour: BTreeMap<i64, Vec<_>> = BTreeMap::new();

@@ -33,7 +33,7 @@ struct Rows {
 
 impl AccessLog {
     /// Returns one page. `is_connected` takes the id of a worker. Blocks.
-    pub(crate) fn query(
+    pub fn query(
         &self,
         request: &v1::ListCallsRequest,
         is_connected: impl Fn(&str) -> bool,
@@ -111,7 +111,8 @@ impl Rows {
                 let is_wanted = (request.service.is_empty() || name(service) == request.service)
                     && !name(caller).is_empty()
                     && (request.caller.is_empty()
-                        || is_caller(&request.caller, name(caller), name(member_of)));
+                        || is_caller(&request.caller, name(caller), name(member_of))
+                        || request.aliases.iter().any(|alias| alias == name(caller)));
                 if !is_wanted {
                     continue;
                 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use certus_pki::{Feature, SpiffeId};
 
-use super::{
+use crate::blocks::{
     Absence, Absences, AddressClaims, EVER_WITHHELD, LAST_LOGINS, NAME_SOURCES, NameSource, address_blocks,
-    all_absences, authors_without_address, ever_withheld, last_shown, log_out, login_rules,
+    all_absences, authors_without_address, ever_withheld, infers, last_shown, log_out, login_rules,
     logins_without_address, name_sources,
 };
 use crate::cluster::replay;
@@ -30,6 +30,9 @@ pub fn add_sources(
     new: &[NameSource],
     was_lost: bool,
 ) -> Result<Unproven, Abort> {
+    if !infers(change_set.view)? {
+        return Ok(Unproven::default());
+    }
     let view = &change_set.after();
     let mut sources = name_sources(view)?;
     let known = sources.all.len();
@@ -99,7 +102,7 @@ pub fn record_name_sources(change_set: &mut ChangeSet<'_>, sources: &[NameSource
 /// No login can disprove this, because its account may have no user name.
 pub(crate) fn keep_scopes(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     let (before, after) = (change_set.view, &change_set.after());
-    if address_blocks(after)?.is_empty() || !replay::has(before, Feature::StrictBlocks)? {
+    if !infers(before)? || address_blocks(after)?.is_empty() || !replay::has(before, Feature::StrictBlocks)? {
         return Ok(());
     }
     let mut sources = Vec::new();
@@ -117,7 +120,7 @@ pub(crate) fn keep_scopes(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
 }
 
 /// If an operator says that an address is in `upn` but no login has shown one there, each client must receive `upn` once.
-pub(super) fn expect_upn(change_set: &mut ChangeSet<'_>, required: AddressClaims) -> Result<(), Abort> {
+pub(crate) fn expect_upn(change_set: &mut ChangeSet<'_>, required: AddressClaims) -> Result<(), Abort> {
     let claims = AddressClaims::UPN;
     let known = name_sources(change_set.view)?;
     let was_sent = known

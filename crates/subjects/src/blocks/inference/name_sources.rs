@@ -1,9 +1,7 @@
 //! Decides whether a login that lacks a user name proves that its account has none.
 
-use certus_pki::jwt::TokenClaims;
-
-use super::{ABSENCES, Absence, Absences, AddressClaims, NAME_SOURCES, NameSource};
-use crate::rules::{AdmissionRule, LoginClient, TokenSubject, addresses, admission_rules};
+use crate::blocks::{ABSENCES, Absence, Absences, AddressClaims, NAME_SOURCES, NameSource};
+use crate::rules::{AdmissionRule, LoginClient, TokenSubject, admission_rules};
 use crate::store::{StoreError, View};
 
 /// The OIDC clients to which providers send user names, and the scopes that the current rules request.
@@ -47,19 +45,6 @@ impl NameSources {
     }
 }
 
-/// Returns what a login shows about the user names that `client` receives. `is_exact` means that the provider granted exactly
-/// the rules' scopes. This matters because a user could add a scope manually to get other users refused.
-pub fn name_source(client: &LoginClient, token: &TokenClaims, is_exact: bool) -> Option<NameSource> {
-    let with_address =
-        AddressClaims::NAMED.into_iter().filter(|(name, _)| addresses(token, name).next().is_some());
-    let claims = AddressClaims::USER_NAMES.among(with_address.map(|(_, claim)| claim).collect());
-    (claims != AddressClaims::NONE && (is_exact || !client.scopes.is_empty())).then(|| NameSource {
-        client: client.clone(),
-        claims,
-        is_presumed: !is_exact,
-    })
-}
-
 /// Returns the sources of user names at all providers.
 pub fn name_sources(view: &dyn View) -> Result<NameSources, StoreError> {
     let rules = login_rules(view)?;
@@ -73,11 +58,11 @@ pub fn last_absence(view: &dyn View, subject: &TokenSubject) -> Result<Option<Ab
     Ok(absences(view, subject)?.into_iter().next())
 }
 
-pub(super) fn absences(view: &dyn View, subject: &TokenSubject) -> Result<Vec<Absence>, StoreError> {
+pub(crate) fn absences(view: &dyn View, subject: &TokenSubject) -> Result<Vec<Absence>, StoreError> {
     Ok(ABSENCES.at(subject).get(view)?.map_or_else(Vec::new, |known| known.all))
 }
 
-pub(super) fn all_absences(view: &dyn View) -> Result<Vec<Absences>, StoreError> {
+pub(crate) fn all_absences(view: &dyn View) -> Result<Vec<Absences>, StoreError> {
     ABSENCES.span().all(view)
 }
 
