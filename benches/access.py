@@ -2,63 +2,34 @@
 
 Usage: python3 benches/access.py target/release/certus [WORKERS]
 
-Linux only. It writes the 90 days of the access log itself, in the format of crates/server/src/access_log/hour.rs.
+Linux only. It writes the 90 days of the access log itself, in the format of crates/server-core/src/access_log/hour.rs.
 """
 
 import hashlib
 import json
-import os
 import socket
 import statistics
-import subprocess
 import sys
-import tempfile
 import threading
 import time
-from collections.abc import Callable
 from pathlib import Path
 
-CERTUS = str(Path(sys.argv[1]).resolve())
+from cluster import (
+    answer,
+    call,
+    cluster,
+    cpu,
+    free_port,
+    run,
+    seconds,
+    token,
+    until,
+    worker,
+)
+
 WORKERS = int(sys.argv[2]) if len(sys.argv) > 2 else 1000
 CALLS = 2000
 ROUNDS = 9
-daemons: list[subprocess.Popen[bytes]] = []
-
-
-def run(line: str) -> str:
-    done = subprocess.run([CERTUS, *line.split()], capture_output=True, text=True, check=False)
-    if done.returncode not in (0, 3):
-        raise RuntimeError(f"{line}: {done.stderr}")
-    return done.stdout
-
-
-def start(line: str) -> subprocess.Popen[bytes]:
-    daemons.append(
-        subprocess.Popen([CERTUS, *line.split()], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    )
-    return daemons[-1]
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 300
-    while True:
-        try:
-            if condition():
-                return
-        except (RuntimeError, OSError):
-            pass
-        if time.monotonic() > deadline:
-            raise TimeoutError("a condition did not come true")
-        time.sleep(0.2)
-
-
-def seconds(line: str, rounds: int = 3) -> float:
-    def once() -> float:
-        began = time.monotonic()
-        run(line)
-        return time.monotonic() - began
-
-    return statistics.median(once() for _ in range(rounds))
 
 
 def varint(number: int) -> bytes:
@@ -114,37 +85,6 @@ def questions(rules: int) -> dict[str, float]:
     return figures
 
 
-def worker(name: str, token: str, config: str) -> subprocess.Popen[bytes]:
-    Path(f"{name}.yaml").write_text(config)
-    return start(
-        f"worker start --id {name} --data-dir {name} --config {name}.yaml --manager {MANAGER} --token-file {token}"
-    )
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return int(probe.getsockname()[1])
-
-
-def call(port: int) -> bool:
-    with socket.create_connection(("127.0.0.1", port)) as stream:
-        stream.sendall(b"?")
-        return stream.recv(1) == b"!"
-
-
-def answer(server: socket.socket) -> None:
-    while True:
-        with server.accept()[0] as stream:
-            if stream.recv(1):
-                stream.sendall(b"!")
-
-
-def cpu(process: subprocess.Popen[bytes]) -> int:
-    return sum(
-        int(path.read_text().split()[0]) for path in Path(f"/proc/{process.pid}/task").glob("*/schedstat")
-    )
-
-
 def connections(backend: int) -> None:
     """Compares the CPU of replicas in alternating rounds. Each call is a new TLS connection."""
     kinds = {
@@ -190,30 +130,14 @@ def many_workers(backend: int) -> None:
         print(f"a changed rule at {WORKERS} replicas: {enforcement}")
 
 
-with tempfile.TemporaryDirectory() as work:
-    os.chdir(work)
-    os.environ["CERTUS_HOME"] = f"{work}/home"
-    MANAGER = f"127.0.0.1:{free_port()}"
-    try:
-        run(f"cluster init --name prod --id m1 --data-dir m1 --listen {MANAGER} --no-start")
-        start(f"manager start --data-dir m1 --public-listen 127.0.0.1:{free_port()}")
-        until(lambda: run("cluster status"))
-        small, large = questions(1000), questions(10000)
-        print(f"{'seconds, with rules and callers':32}   1,000  10,000")
-        for what, figure in small.items():
-            print(f"{what:32} {figure:7.3f} {large[what]:7.3f}")
-        for service in ["pay", "api"]:
-            token = json.loads(run(f"token create --member-of {service} --uses {WORKERS + 4} --json"))[
-                "token"
-            ]
-            Path(f"{service}.token").touch(0o600)
-            Path(f"{service}.token").write_text(token)
-        server = socket.create_server(("127.0.0.1", 0), backlog=4096)
-        threading.Thread(target=answer, args=[server], daemon=True).start()
-        connections(server.getsockname()[1])
-        many_workers(server.getsockname()[1])
-    finally:
-        for daemon in daemons:
-            daemon.kill()
-        for daemon in daemons:
-            daemon.wait()
+with cluster():
+    small, large = questions(1000), questions(10000)
+    print(f"{'seconds, with rules and callers':32}   1,000  10,000")
+    for what, figure in small.items():
+        print(f"{what:32} {figure:7.3f} {large[what]:7.3f}")
+    for service in ["pay", "api"]:
+        token(f"{service}.token", f"--member-of {service} --uses {WORKERS + 4}")
+    server = socket.create_server(("127.0.0.1", 0), backlog=4096)
+    threading.Thread(target=answer, args=[server], daemon=True).start()
+    connections(server.getsockname()[1])
+    many_workers(server.getsockname()[1])
