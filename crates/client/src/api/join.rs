@@ -497,6 +497,15 @@ pub enum AnswerError {
     Untrusted(#[source] Rejection),
 }
 
+impl JoinError {
+    /// Returns true if the manager's issuer was distrusted before it signed, or before it answered.
+    #[doc(hidden)]
+    pub fn is_of_distrusted_issuer(&self) -> bool {
+        matches!(self, JoinError::Answer(AnswerError::Untrusted(Rejection::IssuerNotActive { .. })))
+            || self.explain().code == error_code::ISSUER_NOT_ACTIVE
+    }
+}
+
 impl Explain for JoinError {
     fn explain(&self) -> Diagnostic {
         let invalid = |why: &AnswerError| {

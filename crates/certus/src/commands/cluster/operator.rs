@@ -62,10 +62,9 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
     let mut attempts = 1..ATTEMPTS_MAX;
     let (token, key, joined) = loop {
         let (token, key) = (token(&data_dir, &id).await?, PrivateKey::generate(KeyType::P256)?);
-        match join(&address, &token, Role::Client, &id, &key, &system_clock()).await.map_err(Diagnostic::from)
-        {
+        match join(&address, &token, Role::Client, &id, &key, &system_clock()).await {
             // After a restore, a worker's journal can distrust the manager's issuer during the join.
-            Err(why) if why.code == error_code::ISSUER_NOT_ACTIVE && attempts.next().is_some() => {
+            Err(why) if why.is_of_distrusted_issuer() && attempts.next().is_some() => {
                 tokio::time::sleep(ATTEMPT_PAUSE).await
             }
             joined => break (token, key, joined?),
