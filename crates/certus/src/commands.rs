@@ -26,7 +26,7 @@ mod workload;
 use certus_cli::args::{
     AgentCommand, AutolockCommand, CaCommand, CaSelection, CertCommand, Cli, ClusterCommand, Command,
     ConfigCommand, CsrCommand, JwtCommand, KeyCommand, KubernetesCommand, ManagerCommand, NodeCommand,
-    OneNode, TokenCommand, WorkerCommand,
+    OneNode, SshCommand, TokenCommand, WorkerCommand,
 };
 use certus_cli::input::is_stdio;
 use certus_cli::output::log::{self, ProgramKind};
@@ -51,6 +51,7 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Diagnostic
         settings.state_dir = context.home().ok().map(|home| home.dir().to_owned());
         settings.prompt = terminal.can_ask().then_some(certus_cli::files::secret::prompt_pin);
     });
+    let delays_ssh = delays_ssh(&cli.command);
     let ca_args = ca_selection(&cli.command).cloned();
     // The future has the size of the largest command, which is too much for the stack.
     let exit = Box::pin(dispatch(&context, cli.command)).await.map_err(|mut diagnostic| {
@@ -59,7 +60,9 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Diagnostic
         }
         context.for_this_user(diagnostic)
     })?;
-    context.remember_managers().await;
+    if !delays_ssh {
+        context.remember_managers().await;
+    }
     Ok(exit)
 }
 
@@ -84,6 +87,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         }
         Command::Login(login) => login::run(context, login).await,
         Command::Connect(connect) => login::connect::run(context, connect).await,
+        Command::Ssh(command) => login::ssh::run(context, command).await,
         Command::Approve(approve) => approve::run(context, approve).await,
         Command::Cluster(ClusterCommand::Operators(operators)) => {
             cluster::operators::run(context, operators).await
@@ -187,6 +191,11 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
     }
 }
 
+/// Returns whether each connection of ssh waits for the command.
+pub(crate) fn delays_ssh(command: &Command) -> bool {
+    matches!(command, Command::Ssh(SshCommand::Prepare | SshCommand::KnownHost { .. }))
+}
+
 /// Returns whether the command runs until it is stopped.
 pub(crate) fn is_daemon(command: &Command) -> bool {
     log_profile(command) == ProgramKind::Daemon
@@ -230,7 +239,7 @@ fn log_profile(command: &Command) -> ProgramKind {
         Command::Worker(_) | Command::Agent(_) => ProgramKind::Daemon,
         Command::Ca(CaCommand::InitContainer(init)) if init.keep => ProgramKind::Daemon,
         Command::Dev(dev) if dev.tour => ProgramKind::Quiet,
-        Command::Connect(_) => ProgramKind::Quiet,
+        Command::Connect(_) | Command::Ssh(_) => ProgramKind::Quiet,
         _ => ProgramKind::Command,
     }
 }

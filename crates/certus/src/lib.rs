@@ -15,6 +15,9 @@ use certus_pki::{Diagnostic, error_code};
 pub fn run(is_static: bool) -> ExitCode {
     certus_os::harden::process();
     let argv: Vec<_> = std::env::args_os().collect();
+    if let Some(result) = commands::login::ssh::run_for_sshd(&argv) {
+        return result.map_or_else(|why| failure_code(Terminal::new(false), &why), exit_code);
+    }
     output::terminal::find_secrets(&argv);
     let json = args::wants_json(&argv);
     let log = args::wanted_log(&argv);
@@ -49,7 +52,11 @@ pub fn run(is_static: bool) -> ExitCode {
         terminal
             .note("other users of this machine can see the token in the process list; use ?jwt-file=FILE");
     }
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let mut runtime = match commands::delays_ssh(&cli.command) {
+        true => tokio::runtime::Builder::new_current_thread(),
+        false => tokio::runtime::Builder::new_multi_thread(),
+    };
+    let runtime = match runtime.enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
             let diagnostic =

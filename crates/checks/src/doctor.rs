@@ -9,6 +9,7 @@ mod machine;
 mod managers;
 mod operators;
 mod process;
+mod ssh;
 mod store;
 mod targets;
 
@@ -109,5 +110,6 @@ pub async fn run_checks(targets: &Targets, asked: &Doctor) -> Vec<Check> {
         cluster::quorum(&replies),
         cluster::root(&replies, &processes),
         process::core_dumps(&processes),
+        ssh::check(targets).await,
     ]
 }

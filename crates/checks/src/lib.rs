@@ -6,3 +6,4 @@
 
 pub mod doctor;
 pub mod probe;
+pub mod ssh;

@@ -62,6 +62,7 @@ pub use doctor::{Doctor, Explanation};
 pub use jwt::{JwtCommand, JwtCreate, JwtKeysArgs, JwtVerify};
 pub use key::{ChangePassphrase, KeyCommand, KeyInspect, KeyNew};
 pub use kubernetes::{KubernetesCommand, KubernetesInject, KubernetesManager, KubernetesPublish};
+pub use login::ssh::{SshCommand, SshSetup};
 pub use login::{Approve, Connect, Destination, LocalEnd, Login, transport_named};
 pub use manager::{AllowReads, Join, ManagerCommand, Remove};
 pub use node::deliver::Deliver;
@@ -171,6 +172,9 @@ pub enum Command {
     Login(Login),
     /// Reach a service with your login, from a local port or from standard input
     Connect(Connect),
+    /// Log in to hosts with OpenSSH and your login; set up a host for that
+    #[command(subcommand, arg_required_else_help = true)]
+    Ssh(SshCommand),
     /// List pending requests to join or log in, and approve or refuse them
     Approve(Approve),
     /// Create, list and revoke join tokens, and EAB credentials for ACME clients
@@ -248,7 +252,11 @@ pub enum ParseExit {
 
 /// Parses the command line, after it expands aliases.
 pub fn parse(argv: impl IntoIterator<Item = OsString>) -> Result<Cli, ParseExit> {
-    let typed = parsing::roles::expanded(argv.into_iter().collect());
+    let argv = Vec::from_iter(argv);
+    if let Some(cli) = login::ssh::as_ssh_runs_it(&argv) {
+        return Ok(cli);
+    }
+    let typed = parsing::roles::expanded(argv);
     let expanded = parsing::alias::expanded(typed.clone());
     let has_uri = parsing::uris::check_syntax(&typed).map_err(ParseExit::Invalid)?;
     let mut tree = parsing::roles::with_other_roles(Cli::command());

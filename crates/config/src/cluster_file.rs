@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 use std::path::Path;
 
-use certus_pki::{AccessRule, AccessRules, Diagnostic, ServiceName, error_code};
+use certus_pki::{AccessRule, AccessRules, AccessTarget, Diagnostic, ServiceName, error_code};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 use serde_saphyr::Spanned;
@@ -61,12 +61,14 @@ pub struct Entry {
 #[serde(deny_unknown_fields)]
 struct RawRule {
     to: Text,
+    #[serde(rename = "as", default, deserialize_with = "present")]
+    account: Option<Spanned<Option<String>>>,
     from: Tree,
     #[serde(default, deserialize_with = "present")]
     until: Option<Spanned<Option<String>>>,
 }
 
-/// Tells a key without a value from a missing key: an empty `until` must not mean "for ever".
+/// Tells a key without a value from a missing key: an empty `until` must not mean "for ever", nor an empty `as` the listeners.
 fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)
 }
@@ -175,7 +177,7 @@ impl Reader<'_> {
             .then_some(typed)
     }
 
-    fn rule(&self, raw: &RawRule) -> Result<(ServiceName, AccessRule), Diagnostic> {
+    fn rule(&self, raw: &RawRule) -> Result<(AccessTarget, AccessRule), Diagnostic> {
         let to = self.value(&raw.to)?;
         let name = to.text.strip_prefix(ServiceName::PREFIX).unwrap_or(&to.text);
         let service = name.parse().map_err(|error| {
@@ -183,7 +185,13 @@ impl Reader<'_> {
                 .hint("name one service, as in `to: service:db`")
         })?;
         let from = self.allow("from", &raw.from)?;
-        if let Some(fault) = AccessRule::fault_of(&from) {
+        let account = raw.account.as_ref().map(|raw| {
+            let value = self.expanded(raw, raw.value.as_deref().unwrap_or_default())?;
+            value.text.parse().map_err(|error| self.invalid("as", raw, value.substituted, &error))
+        });
+        let account = account.transpose()?;
+        let for_account = || account.as_ref().and_then(|_| AccessRule::fault_for_account(&from));
+        if let Some(fault) = AccessRule::fault_of(&from).or_else(for_account) {
             return Err(self.error_at(&raw.from, &format!("from: {fault}")));
         }
         let until = raw.until.as_ref().map(|raw| {
@@ -193,15 +201,20 @@ impl Reader<'_> {
                     .hint("write a date or a time, as 2027-02-01 or 2027-02-01T18:00:00Z, or remove the key")
             })
         });
-        Ok((service, AccessRule { from, until: until.transpose()? }))
+        Ok((AccessTarget { service, account }, AccessRule { from, until: until.transpose()? }))
     }
 }
 
 /// Returns the file with one item for each of these rules, and then the other `sections`.
 pub fn document(rules: &AccessRules, sections: Vec<(&'static str, Doc)>) -> Doc {
-    let item = |(to, rule): (&ServiceName, &AccessRule)| {
-        let keys = [("to", Doc::Text(format!("{}{to}", ServiceName::PREFIX))), ("from", nested(&rule.from))];
-        Doc::Map(keys.into_iter().chain(rule.until.map(|until| ("until", Doc::text(until)))).collect())
+    let item = |(to, rule): (&AccessTarget, &AccessRule)| {
+        let keys = [
+            Some(("to", Doc::Text(format!("{}{}", ServiceName::PREFIX, to.service)))),
+            to.account.as_ref().map(|account| ("as", Doc::text(account))),
+            Some(("from", nested(&rule.from))),
+            rule.until.map(|until| ("until", Doc::text(until))),
+        ];
+        Doc::Map(keys.into_iter().flatten().collect())
     };
     Doc::Map([("access", Doc::List(rules.iter().map(item).collect()))].into_iter().chain(sections).collect())
 }
@@ -227,6 +240,7 @@ pub fn schema(join_rule: &Value, settings: &Value) -> Value {
         "required": ["to", "from"],
         "properties": {
             "to": { "type": "string", "description": "the service that is called, as service:NAME" },
+            "as": { "type": "string", "description": "an SSH account on the workers of the service, instead of its listeners" },
             "from": value_schema::section("allow"),
             "until": { "type": "string", "description": "when the rule ends; a date means its beginning in UTC" },
         },
@@ -262,6 +276,7 @@ mod tests {
 
     const FILE: &str = "access:
   - {to: service:db, from: [service:api, 'cn:a or $${b}'], until: 2027-02-01}
+  - {to: db, as: deploy, from: group:sre}
   - to: pay
     from: {all: ['uri:spiffe://prod/worker/*', {not: [service:api, spiffe://prod/workload/shop]}]}
 ";
@@ -269,7 +284,7 @@ mod tests {
     #[test]
     fn an_exported_file_has_the_same_rules() {
         let rules = parsed(FILE).unwrap();
-        assert_eq!(rules.count(), 3);
+        assert_eq!(rules.count(), 4);
         for rules in [rules, AccessRules::default()] {
             assert_eq!(parsed(&document(&rules, Vec::new()).to_yaml()).unwrap(), rules);
         }
@@ -317,6 +332,9 @@ mod tests {
             (rule("to: db, from: api"), &["line 3", "from:", "service:NAME"]),
             (rule("to: db, from: []"), &["line 3", "from: a list is empty"]),
             (rule("to: db, from: plaintext"), &["line 3", "from: `plaintext`"]),
+            (rule("to: db, from: any, as: "), &["line 3", "as:"]),
+            (rule("to: db, from: any, as: '*'"), &["line 3", "as:"]),
+            (rule("to: db, from: service:api, as: root"), &["line 3", "matches no person"]),
             (rule("to: db, from: any, until: 2h"), &["line 3", "until:"]),
             (rule("to: db, from: any, until: "), &["line 3", "until:"]),
         ] {

@@ -146,6 +146,8 @@ sections! {
         workloads: Option<Vec<RawWorkload>> = "none", || list(&section("workload"));
         /// worker: keys and certificates in files, for applications that do their own TLS
         certificates: Option<Vec<RawCertificate>> = "none", || list(&section("certificate"));
+        /// worker: who may log in to this host with SSH
+        ssh: Option<Spanned<RawSsh>> = "none", || section("ssh");
         /// where the node accepts connections
         listeners: Option<Vec<Spanned<RawListener>>> = "none", || list(&section("listener"));
         /// what the node connects to
@@ -181,6 +183,16 @@ sections! {
         crl: Option<Text> = "required", text;
         /// command that runs after each change of the file, in a shell, for example `nginx -s reload`
         then: Option<Text> = "none", text;
+    }
+
+    /// `ssh`: logins to a worker's host. `certus ssh setup` connects sshd to the worker.
+    "ssh" RawSsh, shown as ShownSsh {
+        /// each account with the people who may use it, as in `allow`; or `cluster`, for the cluster's rules with `as`
+        users: Option<Tree> = "required", super::value_schema::ssh_users;
+        /// configuration of sshd; the files of Certus are beside it
+        sshd_config: Option<Text> = "`/etc/ssh/sshd_config`", text;
+        /// public host key that gets the certificate
+        host_key: Option<Text> = "`ssh_host_ed25519_key.pub` beside `sshd_config`", text;
     }
 
     /// An item of `workloads`.

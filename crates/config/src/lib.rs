@@ -29,7 +29,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use certus_node::crl_file::CrlFileSpec;
-use certus_node::programs::{Plan, ProgramSpec};
+use certus_node::programs::{Plan, ProgramSpec, SshSpec};
 use certus_node::{ListenerSpec, PeerSpec, TlsSpec, Transport};
 use certus_pki::ServiceName;
 use certus_pki::{Diagnostic, NodeId, error_code};
@@ -106,6 +106,8 @@ pub struct Config {
     pub workloads: Vec<certus_node::WorkloadSpec>,
     /// The section `certificates`.
     pub certificates: Vec<ProgramSpec>,
+    /// The section `ssh`.
+    pub ssh: Option<SshSpec>,
     /// True if the document is empty or has only comments.
     pub is_blank: bool,
     references: References,
@@ -144,7 +146,7 @@ impl Config {
     }
 }
 
-/// Parses only `certificates` and `publish` of a document, for `certus deliver`. The variables of the other sections
+/// Parses only `certificates`, `publish` and `ssh` of a document, for `certus deliver`. The variables of the other sections
 /// need not be set.
 pub fn parse_plan(
     bytes: &[u8],
@@ -157,6 +159,7 @@ pub fn parse_plan(
     let mut plan = Plan::default();
     plan.certificates = reader.certificates(&raw)?;
     plan.publish = raw.publish.as_ref().map(|raw| reader.publish(raw)).transpose()?;
+    plan.ssh = raw.ssh.as_ref().map(|raw| reader.ssh(raw, certus_tls::Lifecycle::default())).transpose()?;
     Ok(plan)
 }
 
@@ -261,6 +264,7 @@ impl Reader<'_> {
             publish: raw.publish.as_ref().map(|raw| self.publish(raw)).transpose()?,
             workloads: self.workloads(raw)?,
             certificates: self.certificates(raw)?,
+            ssh: raw.ssh.as_ref().map(|raw| self.ssh(raw, tls.lifecycle)).transpose()?,
             tls,
             references: self.references(raw, &base, &listeners, &peers, crl_references)?,
             listeners,
@@ -279,6 +283,10 @@ impl Reader<'_> {
                 let message =
                     format!("{key}: is for nodes of a cluster, but this is an agent's configuration");
                 Err(self.error_at(value, &message))
+            }
+            (NodeKind::Agent, ..) if let Some(ssh) = &raw.ssh => {
+                Err(self
+                    .error_at(ssh, "ssh: is for nodes of a cluster, but this is an agent's configuration"))
             }
             _ => Ok(()),
         }
@@ -338,7 +346,7 @@ impl RawConfig {
         if self.agent.is_some() {
             return NodeKind::Agent;
         }
-        if self.worker_key().is_some() {
+        if self.worker_key().is_some() || self.ssh.is_some() {
             return NodeKind::Worker;
         }
         let is_spiffe = |text: &str| text.starts_with("spiffe:") || text.starts_with(ServiceName::PREFIX);

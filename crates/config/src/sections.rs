@@ -12,6 +12,7 @@ pub(crate) mod peer_url;
 pub(crate) mod proxy;
 pub(crate) mod publish;
 mod services;
+pub(crate) mod ssh;
 pub(crate) mod stale;
 pub(crate) mod tls;
 pub(crate) mod vault;

@@ -32,6 +32,7 @@ pub fn show(config: &Config, data_dir: &Path) -> Doc {
         workloads: crate::sections::workloads::shown(&config.workloads),
         certificates: (!config.certificates.is_empty())
             .then(|| Doc::List(config.certificates.iter().map(certificates::shown).collect())),
+        ssh: config.ssh.as_ref().map(crate::sections::ssh::shown),
         // Shown at each listener and peer.
         limits: None,
         listeners: Some(Doc::List(

@@ -62,6 +62,7 @@ impl Source {
             config.staleness.with_options(self.stale_after.as_deref(), self.on_stale.as_deref())?;
         settings.workloads.clone_from(&config.workloads);
         settings.certificates.clone_from(&config.certificates);
+        settings.ssh.clone_from(&config.ssh);
         settings.report_connections = config.report_connections;
         Ok(settings)
     }

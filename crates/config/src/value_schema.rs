@@ -63,6 +63,10 @@ pub(super) fn section(name: &str) -> Value {
     json!({ "$ref": format!("#/$defs/{name}") })
 }
 
+pub(super) fn ssh_users() -> Value {
+    json!({ "anyOf": [{ "const": "cluster" }, { "type": "object", "additionalProperties": section("allow") }] })
+}
+
 /// Returns the schema of `allow`, whose conditions may be nested.
 pub(super) fn allow() -> Value {
     let one = section("allow");

@@ -91,6 +91,7 @@ impl ProxyContext {
         let failures = Failures::new(own.clock().clone());
         let links = Arc::<Links>::default();
         let clear = PlaintextClients::new(own.clock().clone(), metrics.clone());
+        let access = Access::new(links.clone(), own.clone());
         let wallet = CredentialStore::new(own).with_trail(failures.trail().clone());
         let stale = StaleGate::default();
         let inherited = Inherited::default();
@@ -105,11 +106,11 @@ impl ProxyContext {
             inherited,
             bearer_keys: SharedKeys::default(),
             postgres_sessions: PostgresSessions::default(),
-            links: links.clone(),
+            links,
             calls: Calls::default(),
             lines: None,
             directory: Directory::default(),
-            access: Access::new(links),
+            access,
             availability: Arc::default(),
             h2_drivers: TaskTracker::new(),
         }

@@ -30,4 +30,6 @@ mod tokens;
 pub mod traffic;
 pub mod validate;
 
+pub use listener::ssh::{SshLogins, SshSession};
 pub use spec::access::Access;
+pub use spec::ssh::SshUsers;

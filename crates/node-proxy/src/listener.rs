@@ -4,6 +4,7 @@ pub(crate) mod handshake;
 pub(crate) mod health;
 pub(crate) mod inbound;
 mod serve;
+pub(crate) mod ssh;
 
 pub(crate) mod h2;
 pub(crate) mod quic;

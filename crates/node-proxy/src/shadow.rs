@@ -217,7 +217,7 @@ impl Shadow {
         self.refused.extend(live.into_iter().map(|one| (one, why.clone())));
     }
 
-    fn add(&mut self, live: usize, refused: Vec<(ConnectionInfo, Rejection)>) {
+    pub(crate) fn add(&mut self, live: usize, refused: Vec<(ConnectionInfo, Rejection)>) {
         self.live += live;
         self.refused.extend(refused.into_iter().map(|(one, why)| (one, why.explain())));
     }

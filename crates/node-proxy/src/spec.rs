@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 mod replicas;
+pub(crate) mod ssh;
 mod staleness;
 
 pub use replicas::{Balance, HealthSpec};

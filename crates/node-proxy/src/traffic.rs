@@ -49,6 +49,7 @@ pub async fn publish(
             let is_on = *is_on.borrow_and_update();
             proxy.context.links.is_off.store(!is_on, Ordering::Relaxed);
             let listeners = proxy.listeners.iter().map(|running| running.current.get().pair());
+            let listeners = listeners.chain(proxy.ssh().pair());
             proxy.context.calls.advance(listeners, is_on, proxy.context.wallet.own().now());
             let off = v1::Traffic { off: true, ..v1::Traffic::default() };
             (Arc::clone(&proxy.context.links), Some(if is_on { proxy.traffic(since) } else { off }))
@@ -75,6 +76,12 @@ impl Proxy {
     #[doc(hidden)]
     pub fn access(&self) -> crate::Access {
         self.context.access.clone()
+    }
+
+    /// Returns the SSH accounts.
+    #[doc(hidden)]
+    pub fn ssh(&self) -> crate::SshLogins {
+        crate::SshLogins(self.context.clone())
     }
 
     /// Returns the sums for the managers' access log.
@@ -118,7 +125,7 @@ impl Proxy {
         let listeners = inbound.iter().map(|(one, bound)| of_listener(one, bound.map(|at| at.to_string())));
         let entries =
             outbound.iter().flat_map(|one| one.entries().all().iter().map(|entry| of_peer(entry, one.since)));
-        let endpoints = listeners.chain(entries).collect();
+        let endpoints = listeners.chain(entries).chain(self.ssh().endpoints()).collect();
         let mut traffic =
             v1::Traffic { links, endpoints, since: since.secs(), tells_kept: true, ..v1::Traffic::default() };
         bound(&mut traffic, REPORT_BYTES_MAX);

@@ -17,6 +17,7 @@ mod reload;
 mod renew;
 mod scrape;
 mod shadow;
+mod ssh;
 
 use axum::Router;
 use axum::body::Bytes;
@@ -52,6 +53,7 @@ pub use scrape::MetricsTls;
 pub(crate) use scrape::Scraper;
 pub(crate) use shadow::candidate;
 pub use shadow::candidate_of;
+pub(crate) use ssh::SshRoute;
 
 /// The data of the admin interface.
 #[derive(Clone)]

@@ -16,7 +16,7 @@ use certus_tls::Credentials;
 use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
-use crate::programs::ProgramSpec;
+use crate::programs::{ProgramSpec, SshSpec};
 use crate::workloads::WorkloadSpec;
 
 /// All that a running node can change. [`NodeBuilder::settings`](crate::NodeBuilder::settings) starts a node with this
@@ -39,6 +39,9 @@ pub struct Settings {
     /// For a worker: the entries of `certificates`. The files of a removed entry stay.
     #[doc(hidden)]
     pub certificates: Vec<ProgramSpec>,
+    /// For a worker: the section `ssh`.
+    #[doc(hidden)]
+    pub ssh: Option<SshSpec>,
     /// For a worker: true, the default, if it reports its connections to the managers.
     pub report_connections: bool,
 }
@@ -53,6 +56,7 @@ impl Default for Settings {
             staleness: Staleness::default(),
             workloads: Vec::new(),
             certificates: Vec::new(),
+            ssh: None,
             report_connections: true,
         }
     }
@@ -129,9 +133,14 @@ impl ConfigHandle {
         let proxy = proxy.ok_or_else(|| Diagnostic::new(error_code::UNAVAILABLE, "the node is stopping"))?;
         let candidate = reader(text, path)?;
         // Reading the candidate's files may take long. No reload and no shutdown waits for it.
-        let endpoints = proxy.read().await.live_endpoints();
+        let (endpoints, logins) = {
+            let proxy = proxy.read().await;
+            (proxy.live_endpoints(), proxy.ssh())
+        };
         drop(proxy);
-        self.shadow(endpoints, &candidate).await.map_err(Diagnostic::from)
+        let mut shadow = self.shadow(endpoints, &candidate).await?;
+        logins.shadow(candidate.ssh.map(|spec| spec.users), &mut shadow);
+        Ok(shadow)
     }
 }
 

@@ -45,7 +45,7 @@ use crate::member::dependents::{Dependents, Reporter};
 use crate::member::events::CredentialEvent;
 use crate::member::readmission;
 use crate::member::renew::RenewError;
-use crate::programs::ProgramSpec;
+use crate::programs::{ProgramSpec, SshSpec};
 use handover::Handover;
 
 pub use builder::{ForAgent, ForWorker, NodeBuilder};
@@ -87,6 +87,8 @@ struct Member {
     dependents: Option<(Dependents, Reporter)>,
     /// The entries of `certificates`.
     certificates: watch::Sender<Vec<ProgramSpec>>,
+    /// The section `ssh`, for the host certificate.
+    ssh: watch::Sender<Option<SshSpec>>,
     /// True if the node reports its connections.
     is_reporting: watch::Sender<bool>,
     scraper: Arc<Scraper>,
@@ -382,6 +384,9 @@ impl Startup {
         router = router.merge(admin::acme(node.credential_store.clone()));
         if let Some(member) = &node.member {
             router = router.merge(admin::renew(member.events.clone(), node.credentials.clone()));
+            let logins = node.proxy.read().await.ssh();
+            let ssh = admin::SshRoute { logins, state: member.state.clone(), stop: node.stop.clone() };
+            router = router.merge(ssh.router());
         }
         if let Some(requests) = self.reloads {
             router = router.merge(admin::reload(requests));

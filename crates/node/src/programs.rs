@@ -8,6 +8,7 @@ mod job;
 mod keeper;
 mod outcome;
 mod reload;
+mod ssh_host;
 mod staging;
 mod writes;
 mod writing;
@@ -19,9 +20,12 @@ use certus_pki::{Diagnostic, KeyType, Lifetime, San};
 use futures_util::future::BoxFuture;
 
 use crate::crl_file::CrlFileSpec;
+pub use certus_node_proxy::SshUsers;
+pub use certus_ssh::Sshd;
 pub use delivery::Delivery;
 pub(crate) use keeper::Keeper;
 pub use outcome::{Outcome, Record, State};
+pub use ssh_host::SshSpec;
 
 /// The time after which a command is killed, unless its entry sets another.
 pub const THEN_TIMEOUT: Lifetime = Lifetime::from_secs(60);
@@ -48,6 +52,8 @@ pub struct Plan {
     pub certificates: Vec<ProgramSpec>,
     /// The section `publish`.
     pub publish: Option<CrlFileSpec>,
+    /// The section `ssh`.
+    pub ssh: Option<SshSpec>,
 }
 
 /// Connects to a server, and returns the chain that it presents: DER, leaf first.

@@ -27,6 +27,17 @@ pub struct Limits {
     pub core: Option<u64>,
 }
 
+/// The description of a running process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProcessFacts {
+    /// The name of its program.
+    pub name: String,
+    /// Its arguments, or the title that it has given itself.
+    pub command_line: String,
+    /// When it started, in the system's own unit. It tells apart the processes that have had one id.
+    pub started: u64,
+}
+
 /// An extended attribute of a file, such as its POSIX ACL or its SELinux label (xattr(7)).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attribute {

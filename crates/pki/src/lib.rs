@@ -73,6 +73,8 @@ pub use chain::{
 };
 pub use issue::{AuthorityPlan, CaPlan, CertPlan, Issuer, KeyUses, LeafPlan, Usage, Validity};
 pub use key::{KeyForm, KeyInfo, KeyType, Passphrase, PrivateKey, PublicKey, Signer};
+#[doc(hidden)]
+pub use names::account::{AccountError, AccountName};
 pub use names::agent::{AgentId, AgentIdError};
 pub use names::alt_name::{AltName, Names, San};
 pub use names::host_port::HostPort;
@@ -83,7 +85,7 @@ pub use names::subject::Subject;
 pub use requests::csr::Csr;
 pub use requests::csr_policy::{Claims, NamePattern, NamePolicy, Request};
 #[doc(hidden)]
-pub use trust::accept::access::{self, AccessChange, AccessRule, AccessRules};
+pub use trust::accept::access::{self, AccessChange, AccessRule, AccessRules, AccessTarget};
 pub use trust::accept::{AcceptPolicy, AgentProof, Allow, Caller, KeyPolicy, Verdict};
 pub use trust::bundle::{Bundle, Change, Delta, Directive, Epoch, IssuerRef, KeptTrust, Lineage, Root};
 pub use trust::endpoint_url::EndpointUrl;

@@ -1,5 +1,6 @@
 //! Identities of nodes and agents, subjects, alternative names and addresses.
 
+pub(crate) mod account;
 pub mod agent;
 pub mod alt_name;
 pub mod host_port;

@@ -6,14 +6,16 @@ mod records;
 pub use grants::*;
 pub use records::*;
 
-use certus_pki::{AccessChange, AccessRule, AccessRules, Epoch, ServiceName, SpiffeId, UnixTime};
+use certus_pki::{
+    AccessChange, AccessRule, AccessRules, AccessTarget, Epoch, ServiceName, SpiffeId, UnixTime,
+};
 
 use crate::apps::RuleId;
 use crate::audit::{Event, LifeCycleEvent};
 use crate::decision::{Abort, ChangeSet};
 use crate::format::{Document, Persist};
 use crate::store::{StoreError, View};
-use crate::tables::{Write, rows};
+use crate::tables::{Rows, Write, rows};
 use crate::{cluster, journal};
 
 /// The last `apply`.
@@ -26,19 +28,19 @@ pub struct Applied {
     pub by: SpiffeId,
 }
 
-/// The rules of one service.
+/// The rules of one target.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x7c)]
 pub struct ServiceAccess {
-    pub service: ServiceName,
+    pub to: AccessTarget,
     pub rules: Vec<AccessRule>,
 }
 
 rows! {
     APPLIED: Applied = "applied";
-    /// By the name of the service.
+    /// By the text of the target.
     ACCESS[String]: ServiceAccess = "access/";
-    /// By the name of the service.
+    /// By the text of the target.
     GRANTS[String]: ServiceGrants = "access grants/";
     /// The epoch of the last change of any grant.
     GRANTS_CHANGED: Epoch = "access grants changed";
@@ -68,12 +70,12 @@ pub fn version(view: &dyn View) -> Result<Epoch, StoreError> {
     Ok(file_version(view)?.max(GRANTS_CHANGED.get(view)?.unwrap_or_default()))
 }
 
-/// Returns the rules and the grants that the listeners of `services` enforce.
+/// Returns the rules and the grants that the members of `services` enforce.
 pub fn enforced(view: &dyn View, services: &[ServiceName]) -> Result<AccessRules, StoreError> {
     let rules = rules_of(view, services)?;
     let mut all = Vec::from_iter(rules.iter().map(|(service, rule)| (service.clone(), rule.clone())));
     for service in services {
-        all.extend(grants_of(view, service)?.iter().map(|grant| (service.clone(), grant.rule())));
+        all.extend(grants_of(view, service)?.iter().map(|grant| (grant.to.clone(), grant.rule())));
     }
     Ok(all.into_iter().collect())
 }
@@ -90,17 +92,27 @@ pub fn all_rules(view: &dyn View) -> Result<AccessRules, StoreError> {
     Ok(collected(ACCESS.span().all(view)?))
 }
 
+/// Returns the rules for the listeners and the accounts of `services`.
 pub fn rules_of(view: &dyn View, services: &[ServiceName]) -> Result<AccessRules, StoreError> {
-    let rows = services.iter().filter_map(|service| ACCESS.at(service.as_str()).get(view).transpose());
-    Ok(collected(rows.collect::<Result<_, _>>()?))
+    let rows = services.iter().map(|service| rows_of(view, &ACCESS, service));
+    Ok(collected(rows.collect::<Result<Vec<_>, _>>()?.concat()))
+}
+
+fn rows_of<V: Document>(
+    view: &dyn View,
+    rows: &Rows<String, V>,
+    service: &ServiceName,
+) -> Result<Vec<V>, StoreError> {
+    let of_accounts = rows.under(AccessTarget::accounts_prefix(service)).all(view)?;
+    Ok(rows.at(service.as_str()).get(view)?.into_iter().chain(of_accounts).collect())
 }
 
 fn collected(rows: Vec<ServiceAccess>) -> AccessRules {
-    let rules = |row: ServiceAccess| row.rules.into_iter().map(move |rule| (row.service.clone(), rule));
+    let rules = |row: ServiceAccess| row.rules.into_iter().map(move |rule| (row.to.clone(), rule));
     rows.into_iter().flat_map(rules).collect()
 }
 
-/// Changes the rules. Each service has one change at most.
+/// Changes the rules. Each target has one change at most.
 pub fn apply(change_set: &mut ChangeSet<'_>, changes: &[AccessChange], by: &SpiffeId) -> Result<(), Abort> {
     let view = change_set.view;
     // A restore may have lost the end of a grant, and no file says which ones hold.
@@ -108,13 +120,13 @@ pub fn apply(change_set: &mut ChangeSet<'_>, changes: &[AccessChange], by: &Spif
         end_grants(change_set, |_| true)?;
     }
     for change in changes {
-        let row = ACCESS.at(change.service.as_str());
+        let row = ACCESS.at(change.to.to_string());
         let mut rules = row.get(view)?.map(|stored| stored.rules).unwrap_or_default();
         rules.retain(|rule| !change.removed.contains(rule));
         rules.extend_from_slice(&change.added);
         match rules.is_empty() {
             true => change_set.delete(row),
-            false => change_set.put(row, &ServiceAccess { service: change.service.clone(), rules }),
+            false => change_set.put(row, &ServiceAccess { to: change.to.clone(), rules }),
         }
         change_set.audit_by(by, Event::LifeCycle(LifeCycleEvent::AccessChanged(change.clone())));
     }

@@ -3,7 +3,7 @@
 use std::vec::IntoIter;
 
 use certus_pki::defaults::REQUEST_BYTES_MAX;
-use certus_pki::{AccessRule, AccessRules, ServiceName, UnixTime};
+use certus_pki::{AccessRule, AccessRules, AccessTarget, UnixTime};
 use futures_util::stream::{self, Iter};
 use prost::Message;
 
@@ -11,7 +11,7 @@ use crate::traffic::{condition_from_wire, condition_to_wire};
 use crate::{Malformed, parsed, v1};
 
 /// Converts one rule.
-pub fn rule_to_wire((to, rule): (&ServiceName, &AccessRule)) -> v1::AccessRule {
+pub fn rule_to_wire((to, rule): (&AccessTarget, &AccessRule)) -> v1::AccessRule {
     v1::AccessRule {
         to: to.to_string(),
         from: Some(condition_to_wire(&rule.from)),
@@ -20,7 +20,7 @@ pub fn rule_to_wire((to, rule): (&ServiceName, &AccessRule)) -> v1::AccessRule {
 }
 
 /// Converts one rule back.
-pub fn rule_from_wire(rule: &v1::AccessRule) -> Result<(ServiceName, AccessRule), Malformed> {
+pub fn rule_from_wire(rule: &v1::AccessRule) -> Result<(AccessTarget, AccessRule), Malformed> {
     let unknown =
         || Malformed::Field { field: "from", why: "this version does not know the condition".to_owned() };
     let from = rule.from.as_ref().and_then(condition_from_wire).ok_or_else(unknown)?;

@@ -18,6 +18,10 @@ pub const CODES_MAX: usize = 4;
 pub const OTHERS: &str = "others";
 /// The peer of the links whose callers were accepted without any proof.
 pub const UNKNOWN_CALLER: &str = "an unknown caller";
+/// The transport of the listeners that stand for SSH accounts.
+pub const SSH: &str = "ssh";
+/// The beginning of their names. The account follows.
+pub const SSH_ACCOUNT: &str = "ssh:";
 /// The most certificates of one link: callers without an identity can share a link.
 const CERTS_MAX: usize = 8;
 /// The most groups of kept connections that a node names.
@@ -69,6 +73,11 @@ pub fn bound(traffic: &mut v1::Traffic, bytes_max: usize) {
         others.into_iter().filter(|sums| sums.live > 0 || sums.accepted > 0 || !sums.failures.is_empty()),
     );
     traffic.links = kept;
+}
+
+/// Returns the service whose rules an endpoint follows, if it stands for SSH accounts.
+pub fn ssh_service_of(endpoint: &v1::Endpoint) -> Option<&str> {
+    certus_pki::AccessTarget::service_of_accounts(&endpoint.settings.as_ref()?.service)
 }
 
 /// The period of a sum in the access log.

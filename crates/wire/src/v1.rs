@@ -2940,7 +2940,8 @@ pub struct EndpointSettings {
     pub server_name: ::prost::alloc::string::String,
     #[prost(bool, tag = "14")]
     pub has_intermediary: bool,
-    /// Listeners: the service of which it is a replica, and why it refuses calls.
+    /// Listeners: the service of which it is a replica, and why it refuses calls. An SSH account has the target of its
+    /// rules here, and a worker whose accounts follow the rules also reports `SERVICE as *`.
     #[prost(string, tag = "15")]
     pub service: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "16")]
@@ -4135,7 +4136,7 @@ pub struct DrainReply {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AccessRule {
-    /// The name of a service.
+    /// The name of a service, or `SERVICE as ACCOUNT` for SSH.
     #[prost(string, tag = "1")]
     pub to: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
@@ -4457,7 +4458,7 @@ pub struct GrantAccessRequest {
     /// An id, ROLE/ID, an e-mail address, or a condition as in `allow`.
     #[prost(string, tag = "1")]
     pub from: ::prost::alloc::string::String,
-    /// The name of a service. To end grants, it may be empty for all services.
+    /// As in AccessRule. To end grants, it may be empty for all services.
     #[prost(string, tag = "2")]
     pub to: ::prost::alloc::string::String,
     /// Missing to end grants.
@@ -4479,7 +4480,7 @@ pub struct GrantAccessReply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListTargetsRequest {
-    /// The name of a service, or HOST:PORT. Empty for all targets that admit the caller.
+    /// The name of a service, HOST:PORT, or ACCOUNT@HOST for SSH. Empty for all targets that admit the caller.
     #[prost(string, tag = "1")]
     pub to: ::prost::alloc::string::String,
 }
@@ -4492,7 +4493,7 @@ pub struct TargetList {
 /// A service, or a listener without one.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Target {
-    /// The name of the service, or HOST:PORT.
+    /// The name of the service, or HOST:PORT. For SSH, the target of the rules, or else the id of the worker.
     #[prost(string, tag = "1")]
     pub to: ::prost::alloc::string::String,
     /// True if the caller is certainly not admitted.

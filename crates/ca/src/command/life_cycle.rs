@@ -3,8 +3,8 @@
 mod requirements;
 
 use certus_pki::{
-    Allow, CertId, Grant, IssuerRef, KeyType, Lifetime, NodeId, Reason, Revocation, San, ServiceName, Sha256,
-    SpiffeId, TokenId, UnixTime,
+    AccessTarget, Allow, CertId, Grant, IssuerRef, KeyType, Lifetime, NodeId, Reason, Revocation, San,
+    Sha256, SpiffeId, TokenId, UnixTime,
 };
 use certus_subjects::access::NewGrant;
 use certus_subjects::apps::AccountId;
@@ -342,7 +342,7 @@ pub enum LifeCycleCommand {
     /// Grants temporary access to a service. By an admin.
     GrantAccess { grant: NewGrant, by: SpiffeId } = 126,
     /// Ends the grants for these callers: to one service, or to all. By an admin.
-    RevokeAccess { from: Allow, to: Option<ServiceName>, by: SpiffeId } = 127,
+    RevokeAccess { from: Allow, to: Option<AccessTarget>, by: SpiffeId } = 127,
     /// Takes a step of the archive. By a manager.
     Archive { step: ArchiveStep, by: SpiffeId } = 123,
     /// Marks a task of the checklist as done. By an admin.

@@ -1,6 +1,7 @@
 //! `certus login`: an identity for this user.
 
 pub(super) mod connect;
+pub(crate) mod ssh;
 
 use certus_cli::args::Login;
 use certus_cli::args::options::oidc::source_of;

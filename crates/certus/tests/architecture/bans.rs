@@ -14,8 +14,19 @@ struct Ban {
 
 const PURE: &[&str] = &["pki", "ca", "subjects", "acme", "wire"];
 /// The crates that a node is made of.
-const NODE: &[&str] =
-    &["tls", "wire", "os", "runtime", "transport", "client", "sources", "node-proxy", "node", "config"];
+const NODE: &[&str] = &[
+    "tls",
+    "wire",
+    "os",
+    "ssh",
+    "runtime",
+    "transport",
+    "client",
+    "sources",
+    "node-proxy",
+    "node",
+    "config",
+];
 /// The files that may rename. All but the first do something else than to replace one file.
 const RENAMES: [&str; 6] = [
     "os/src/files/replace.rs",

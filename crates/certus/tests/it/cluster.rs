@@ -12,7 +12,7 @@ mod login;
 mod openssl;
 mod operator;
 mod released_data;
-mod restore;
+pub(crate) mod restore;
 mod root_rotation;
 mod withdrawals;
 pub(crate) mod workflow;

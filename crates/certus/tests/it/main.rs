@@ -26,5 +26,6 @@ mod kubernetes;
 mod network;
 mod node;
 mod observing;
+mod ssh;
 mod vault;
 mod workloads;

@@ -1,5 +1,7 @@
 //! `certus login`, `certus connect` and `certus approve`.
 
+pub(super) mod ssh;
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 

@@ -39,10 +39,13 @@ pub struct Reach {
 /// Explains whether `caller` can reach `server`.
 pub fn explain(caller: &Known, server: &Known, now: UnixTime) -> Reach {
     let pair = Pair { caller: Party::of(caller, now), server: Party::of(server, now), now };
-    let routes = pair.routes();
+    let (logins, accounts) = pair.logins();
+    let routes =
+        if logins.is_empty() || !pair.server.listeners.is_empty() { pair.routes() } else { Vec::new() };
     let mut steps =
         vec![pair.caller.standing("caller", &pair.server), pair.server.standing("server", &pair.caller)];
-    let best = routes.iter().map(|route| (route.verdict, route.is_untested)).min();
+    let best = routes.iter().map(|route| (route.verdict, route.is_untested));
+    let best = best.chain(logins.iter().map(|step| (step.verdict, false))).min();
     let (by_route, is_untested) = best.unwrap_or((Verdict::Unknown, false));
     let is_partly = routes.iter().any(|route| route.verdict == Verdict::No);
     let verdict = verdict::worst(&steps).max(by_route);
@@ -50,10 +53,13 @@ pub fn explain(caller: &Known, server: &Known, now: UnixTime) -> Reach {
     // Whoever controls the caller can add an entry, so an auditor must not read "cannot" here.
     let lacks_only_entry =
         verdict::worst(&steps) != Verdict::No && pair.entries_for_server().is_empty() && !allowing.is_empty();
-    steps.extend(routes.into_iter().flat_map(|Route { steps, .. }| steps));
+    steps.extend(routes.into_iter().flat_map(|Route { steps, .. }| steps).chain(logins));
     let (from, to) = (&pair.caller.id, &pair.server.id);
     let partly = if is_partly { ", but not by every route" } else { "" };
     let summary = match verdict {
+        Verdict::Yes if !accounts.is_empty() => {
+            format!("{from} can log in to {to} with SSH as {}", accounts.join(", "))
+        }
         Verdict::Yes if is_untested => {
             format!("nothing in their configuration keeps {from} from reaching {to}{partly}")
         }

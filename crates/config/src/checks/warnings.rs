@@ -11,6 +11,7 @@ pub fn warnings(config: &Config, now: UnixTime) -> Vec<String> {
     let mut warnings = Vec::new();
     let has_task = config.watch_ct.is_some()
         || config.publish.is_some()
+        || config.ssh.is_some()
         || !config.workloads.is_empty()
         || !config.certificates.is_empty();
     if config.listeners.is_empty() && config.peers.is_empty() && !has_task {

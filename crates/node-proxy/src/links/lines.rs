@@ -1,6 +1,5 @@
 //! The line that a listener writes for each connection. Its format is stable: docs/reference/access.md describes it.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -25,9 +24,9 @@ pub(crate) struct Ended<'a> {
     pub(crate) service: Option<&'a ServiceName>,
     pub(crate) began_at: UnixTime,
     pub(crate) millis: u128,
-    pub(crate) from: SocketAddr,
-    pub(crate) to_service: u64,
-    pub(crate) to_client: u64,
+    pub(crate) from: &'a dyn std::fmt::Display,
+    /// The bytes to the service and to the client; `None` for SSH, which does not pass through the worker.
+    pub(crate) bytes: Option<(u64, u64)>,
     pub(crate) error: Option<&'a Diagnostic>,
 }
 
@@ -55,8 +54,8 @@ impl Lines {
             "listener": ended.listener,
             "service": ended.service.map(ToString::to_string),
             "duration_ms": u64::try_from(ended.millis).unwrap_or(u64::MAX),
-            "bytes_in": ended.to_service,
-            "bytes_out": ended.to_client,
+            "bytes_in": ended.bytes.map(|(to_service, _)| to_service),
+            "bytes_out": ended.bytes.map(|(_, to_client)| to_client),
             "end": match ended.error {
                 None => "closed",
                 Some(_) if caller.cut().is_some() => "terminated",

@@ -454,11 +454,11 @@ impl Inbound {
         self.context.metrics.proxied(Side::Server, ended.is_ok(), to_service, to_client);
         if let Some(lines) = &self.context.lines {
             let (millis, error) = (began.elapsed().as_millis(), ended.as_ref().err());
-            let service = self.spec.service.as_ref();
+            let (service, bytes) = (self.spec.service.as_ref(), Some((to_service, to_client)));
             lines.write(
                 self.spec.access_log,
                 admission,
-                &Ended { listener: name, service, began_at, millis, from, to_service, to_client, error },
+                &Ended { listener: name, service, began_at, millis, from: &from, bytes, error },
             );
         }
         self.context.report_cut(self.details(&from.to_string()), admission);

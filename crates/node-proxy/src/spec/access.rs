@@ -1,53 +1,59 @@
-//! Gives each listener its policy: its own `allow`, or the cluster's access rules of its service.
+//! Gives each listener and SSH account its policy: its own `allow`, or the cluster's access rules of its service.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use certus_pki::{AccessRules, Allow, ServiceName, UnixTime};
-use certus_tls::Server;
+use certus_pki::{AccessRules, AccessTarget, Allow, UnixTime};
+use certus_tls::{Credentials, Server};
 use parking_lot::Mutex;
 
 use crate::links::Links;
+use crate::spec::ssh::{Accounts, Allowed};
 use crate::spec::{E2e, ListenerSpec, Mtls};
 
 /// The access rules in force at a worker. They have their own lock, so that a slow reload delays no change of them.
 #[derive(Clone)]
 pub struct Access(Arc<Mutex<State>>, Arc<Links>);
 
-#[derive(Default)]
 struct State {
-    /// The condition of each service that has had a rule, and when it came into force.
-    allowed: BTreeMap<ServiceName, (Allow, UnixTime)>,
+    allowed: Allowed,
+    ssh: Accounts,
     /// Also the listeners that a reload has replaced or removed, while they have connections.
     followers: Vec<(Weak<Server>, Vec<ListenerSpec>)>,
 }
 
 impl Access {
     /// Creates an empty set. Each change causes a report of `links`.
-    pub(crate) fn new(links: Arc<Links>) -> Access {
-        Access(Arc::default(), links)
+    pub(crate) fn new(links: Arc<Links>, own: Credentials) -> Access {
+        let state = State { allowed: Allowed::new(), ssh: Accounts::new(own), followers: Vec::new() };
+        Access(Arc::new(Mutex::new(state)), links)
+    }
+
+    /// Calls `work` with the SSH accounts and the rules. Neither changes meanwhile.
+    pub(crate) fn with_ssh<T>(&self, work: impl FnOnce(&mut Accounts, &Allowed) -> T) -> T {
+        let State { ssh, allowed, .. } = &mut *self.0.lock();
+        work(ssh, allowed)
     }
 
     /// Puts in force those of `rules` that are valid at `now`. Returns how many connections that cuts.
     pub fn set(&self, rules: &AccessRules, now: UnixTime) -> usize {
         let mut state = self.0.lock();
-        let mut changed =
-            Vec::from_iter(rules.iter().map(|(service, _)| service).chain(state.allowed.keys()).cloned());
+        let mut changed = Vec::from_iter(rules.iter().map(|(to, _)| to).chain(state.allowed.keys()).cloned());
         changed.sort();
         changed.dedup();
-        changed.retain(|service| {
-            let allow = rules.allow(service, now);
-            let is_new = state.allowed.get(service).is_none_or(|(known, _)| *known != allow);
+        changed.retain(|to| {
+            let allow = rules.allow(to, now);
+            let is_new = state.allowed.get(to).is_none_or(|(known, _)| *known != allow);
             if is_new {
-                state.allowed.insert(service.clone(), (allow, now));
+                state.allowed.insert(to.clone(), (allow, now));
             }
             is_new
         });
         self.1.changed.notify_one();
-        let is_changed =
-            |spec: &ListenerSpec| followed(spec).is_some_and(|service| changed.contains(service));
+        let is_changed = |spec: &ListenerSpec| followed(spec).is_some_and(|to| changed.contains(&to));
         let concerned = state.followers.iter().filter(|(_, specs)| specs.iter().any(is_changed));
-        concerned.filter_map(|(server, specs)| Some(state.enforce(&*server.upgrade()?, specs))).sum()
+        let cut = concerned.filter_map(|(server, specs)| Some(state.enforce(&*server.upgrade()?, specs)));
+        let has_account = changed.iter().any(|to| to.account.is_some());
+        cut.chain(has_account.then(|| state.ssh.enforce(None, &state.allowed))).sum()
     }
 
     /// Lets `server` admit only the callers that all `specs` allow, from now on. The last one has its other
@@ -70,14 +76,14 @@ impl Access {
 
     /// Returns when the rules that `spec` follows have last changed.
     pub(crate) fn changed_at(&self, spec: &ListenerSpec) -> Option<UnixTime> {
-        self.0.lock().allowed.get(followed(spec)?).map(|(_, since)| *since)
+        self.0.lock().allowed.get(&followed(spec)?).map(|(_, since)| *since)
     }
 }
 
 impl State {
     fn resolved(&self, spec: &ListenerSpec) -> ListenerSpec {
         let Some(service) = followed(spec) else { return spec.clone() };
-        let allow = self.allowed.get(service).map_or(Allow::Any(Vec::new()), |(allow, _)| allow.clone());
+        let allow = self.allowed.get(&service).map_or(Allow::Any(Vec::new()), |(allow, _)| allow.clone());
         ListenerSpec { allow, ..spec.clone() }
     }
 
@@ -92,8 +98,8 @@ impl State {
 }
 
 /// Returns the service whose rules a listener follows.
-pub(crate) fn followed(spec: &ListenerSpec) -> Option<&ServiceName> {
-    spec.service.as_ref().filter(|_| spec.follows_rules)
+pub(crate) fn followed(spec: &ListenerSpec) -> Option<AccessTarget> {
+    spec.service.clone().filter(|_| spec.follows_rules).map(AccessTarget::from)
 }
 
 /// Returns the conditions that a listener applies.

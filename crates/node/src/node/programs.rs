@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use certus_node_proxy::running::Proxy;
 use certus_os::files::names::{PROGRAMS, PUBLISH};
 use certus_pki::{Diagnostic, error_code};
 use tokio::sync::watch;
@@ -12,7 +13,7 @@ use super::Node;
 use crate::crl_file::CrlFileSpec;
 use crate::member::credential_task::State;
 use crate::member::dependents::Dependents;
-use crate::programs::{Keeper, Probe, ProgramSpec, Programs};
+use crate::programs::{Keeper, Probe, ProgramSpec, Programs, SshSpec};
 
 /// The longest time for which a worker is not ready because programs lack their first files.
 const FIRST_FILES_MAX: Duration = Duration::from_secs(30);
@@ -62,6 +63,14 @@ impl Node {
         }
     }
 
+    /// Replaces the section `ssh`. Returns how many sessions that cuts.
+    pub(super) fn set_ssh(&self, proxy: &Proxy, spec: Option<SshSpec>) -> usize {
+        let Some(member) = &self.member else { return 0 };
+        let cut = proxy.ssh().set(spec.as_ref().map(|spec| (spec.users.clone(), spec.lifecycle)));
+        member.ssh.send_replace(spec);
+        cut
+    }
+
     /// Waits until other programs have their first files, or the worker has reported why they do not.
     #[doc(hidden)]
     #[certus_runtime::boxed]
@@ -82,12 +91,13 @@ impl Node {
         state: watch::Sender<State>,
     ) {
         let Some(member) = &self.member else { return };
-        let start = |dir: &str, programs: Programs, specs| {
+        let start = |dir: &str, programs: Programs, specs, ssh| {
             let first_files = CancellationToken::new();
             let keeper = Keeper {
                 dir: data_dir.join(dir),
                 programs,
                 specs,
+                ssh,
                 section: dependents.section(),
                 dependents: dependents.clone(),
                 credentials: self.credentials.clone(),
@@ -101,9 +111,9 @@ impl Node {
         if own_publish.is_some() {
             let mut programs = Programs::default();
             programs.plan.publish = own_publish;
-            start(PUBLISH, programs, watch::channel(Vec::new()).1);
+            start(PUBLISH, programs, watch::channel(Vec::new()).1, watch::channel(None).1);
         }
-        let first_files = start(PROGRAMS, programs, member.certificates.subscribe());
+        let first_files = start(PROGRAMS, programs, member.certificates.subscribe(), member.ssh.subscribe());
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
             stop.run_until_cancelled(tokio::time::timeout(FIRST_FILES_MAX, first_files.cancelled())).await;

@@ -22,13 +22,15 @@ impl super::Node {
             staleness,
             workloads,
             certificates,
+            ssh,
             report_connections,
         } = settings;
         // Held to the end, so that two calls do not mix their settings.
         let mut proxy = self.proxy.write().await;
-        let done = self.config_handle.reload(&mut proxy, &material, listeners, peers).await?;
+        let mut done = self.config_handle.reload(&mut proxy, &material, listeners, peers).await?;
         *self.bound.lock() = proxy.all_bound();
         let Some(member) = &self.member else { return Ok(done) };
+        done.cut += self.set_ssh(&proxy, ssh);
         if !managers.is_empty()
             && let Some(dir) = &self.dir
             && let Some(Err(error)) = self.handover.ownership.write(|| dir.keep_managers(&managers))

@@ -78,6 +78,7 @@ impl NodeBuilder<ForWorker> {
             metrics_port: None,
             dependents: None,
             certificates: watch::Sender::new(programs.plan.certificates.clone()),
+            ssh: watch::Sender::new(None),
             _publisher: publisher.clone(),
         };
         let released = CancellationToken::new();
@@ -104,6 +105,7 @@ impl NodeBuilder<ForWorker> {
         state.send_modify(|state| state.closed = stale.check().err());
         let data_dir = dir.root().to_owned();
         let mut node = start.run(Some(dir)).await?;
+        node.set_ssh(&*node.proxy.read().await, settings.ssh);
         let stop = node.stop.clone();
         let tasks = node.tasks.clone();
         let metrics = node.metrics.clone();

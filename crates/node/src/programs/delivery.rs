@@ -22,6 +22,7 @@ use self::trust::{Lists, Trust};
 use super::job::Job;
 use super::outcome::{Files, Leaf, Outcome, name_of};
 use super::reload::Reloads;
+use super::ssh_host;
 use super::staging::{Source, Staged};
 use super::writes::{Permit, Write, Writes, interrupted};
 use super::writing::{self, Material};
@@ -142,7 +143,8 @@ impl Delivery {
         let is_worker = self.delivery_dir.is_none();
         let staged = if is_worker { Directory::open(&self.staging) } else { Directory::walk(&self.staging) };
         let no_staging = |error| {
-            let hint = "start a worker with `certificates` or `publish` first, and give its --data-dir";
+            let hint =
+                "start a worker with `certificates`, `publish` or `ssh` first, and give its --data-dir";
             FileError::io("open", &self.staging, error).explain().hint(hint)
         };
         let staged = staged.map_err(no_staging)?;
@@ -215,6 +217,13 @@ impl Locked {
                 Ok(Some(job(spec.then, THEN_TIMEOUT, Some(lists))))
             };
             writes.push(Write { name, then, work: Box::new(work) });
+        }
+        if let Some(spec) = plan.ssh {
+            let locked = self.clone();
+            let work = move |files: &mut Files, _: &Permit| {
+                Ok(ssh_host::install(&spec, &locked.staged, files)?.then(Job::default))
+            };
+            writes.push(Write { name: ssh_host::NAME.to_owned(), then: None, work: Box::new(work) });
         }
         writes
     }

@@ -4,6 +4,7 @@
 
 mod entry;
 mod requests;
+mod ssh;
 mod urgency;
 
 use std::collections::BTreeMap;
@@ -26,10 +27,11 @@ use tokio_util::sync::CancellationToken;
 use super::delivery::blocking;
 use super::outcome::{Outcome, name_of};
 use super::staging::{self, Changes, Source, Staged};
-use super::{Plan, ProgramSpec, Programs};
+use super::{Plan, ProgramSpec, Programs, SshSpec};
 use crate::member::dependents::{Dependents, Lists, Reporter};
 use entry::{Attempt, Entry, Progress};
 use requests::OpenRequest;
+use ssh::SshHost;
 use urgency::{DEBOUNCE, Urgency};
 
 /// How long a change waits for the certificates of new entries, and for the CRLs of new CAs.
@@ -47,6 +49,7 @@ pub(crate) struct Keeper {
     /// The settings at the start. `specs` replaces their entries.
     pub(crate) programs: Programs,
     pub(crate) specs: watch::Receiver<Vec<ProgramSpec>>,
+    pub(crate) ssh: watch::Receiver<Option<SshSpec>>,
     /// Complete while all entries are in the report to the managers.
     pub(crate) section: Reporter,
     pub(crate) dependents: Dependents,
@@ -63,6 +66,7 @@ struct Session<'a> {
     /// By the name of their staged file.
     entries: BTreeMap<String, Entry>,
     publish: Option<Progress>,
+    ssh: Option<SshHost>,
     attempts: mpsc::Sender<Attempt>,
     /// The plan of a worker that delivers.
     plan: watch::Sender<Plan>,
@@ -115,6 +119,7 @@ impl Keeper {
     async fn follow(&self) {
         let (attempts, mut attempted) = mpsc::channel(ATTEMPTS_QUEUED_MAX);
         let mut specs = self.specs.clone();
+        let mut ssh = self.ssh.clone();
         let mut credentials = self.credentials.clone();
         let mut session = Session {
             keeper: self,
@@ -123,6 +128,7 @@ impl Keeper {
                 let reporter = Arc::new(self.dependents.reporter(name_of(spec)));
                 Progress::new(name_of(spec), reporter, true)
             }),
+            ssh: None,
             attempts,
             plan: watch::Sender::new(self.programs.plan.clone()),
             roots: self.roots(),
@@ -143,6 +149,7 @@ impl Keeper {
             failures: 0,
         };
         let first = specs.borrow_and_update().clone();
+        session.configure_ssh(ssh.borrow_and_update().clone());
         session.configure(first).await;
         loop {
             session.report();
@@ -153,9 +160,13 @@ impl Keeper {
                     let specs = specs.borrow_and_update().clone();
                     session.configure(specs).await;
                 }
+                Ok(()) = ssh.changed() => session.configure_ssh(ssh.borrow_and_update().clone()),
                 () = sleep_until(step_at) => session.step().await,
                 Some(attempt) = attempted.recv() => session.attempted(attempt),
-                true = credentials.changed() => session.roots_changed(),
+                true = credentials.changed() => {
+                    session.roots_changed();
+                    session.identity_changed();
+                }
                 () = changed(&mut session.lists) => session.lists_changed(),
                 Some(Ok(outcome)) = session.running.join_next() => session.delivered(outcome),
             }
@@ -383,7 +394,8 @@ impl Session<'_> {
     }
 
     fn progress(&mut self) -> impl Iterator<Item = &mut Progress> {
-        self.entries.values_mut().map(|entry| &mut entry.progress).chain(&mut self.publish)
+        let ssh = self.ssh.iter_mut().map(|host| &mut host.progress);
+        self.entries.values_mut().map(|entry| &mut entry.progress).chain(&mut self.publish).chain(ssh)
     }
 
     /// Passes the state of every program on to the managers, the metrics and the log.
@@ -398,6 +410,9 @@ impl Session<'_> {
             let is_failing = publish.report(common, missing) || outdated.is_some();
             publish.is_settled |= is_failing;
             self.keeper.metrics.task_failing(SideTask::Publish, is_failing);
+        }
+        if let Some(SshHost { progress, fault, .. }) = &mut self.ssh {
+            progress.report(fault.as_ref().or(common), None);
         }
         if self.progress().all(|progress| progress.is_settled) {
             self.keeper.first_files.cancel();

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use certus_os::files::directory::Directory;
 use certus_os::files::{FileError, data_file, modes};
 use certus_pki::{Certificate, Crl, Diagnostic, Explain, PrivateKey, Sha256, error_code, pem};
+use certus_ssh::{Kind, SshCertificate};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -20,6 +21,7 @@ const REQUEST: &str = "request";
 const ROOTS: &str = "roots.pem";
 const ADOPTED: &str = "adopted.pem";
 const LISTS: &str = "lists.pem";
+pub(super) const HOST_CERTIFICATE: &str = "ssh-host-cert.pub";
 /// The prefix of the files with a key and its chain.
 const ENTRY_PREFIX: &str = "entry-";
 const REQUEST_BYTES_MAX: u64 = 256;
@@ -180,6 +182,12 @@ impl Staged {
         self.parse(LISTS, pem::TEXT_BYTES_MAX as u64, |text| {
             let blocks = pem::decode(text).ok().filter(|blocks| !blocks.is_empty())?;
             blocks.iter().map(|block| Crl::from_der(&block.der).ok()).collect()
+        })
+    }
+
+    pub(super) fn host_certificate(&self) -> Result<Option<SshCertificate>, Diagnostic> {
+        self.parse(HOST_CERTIFICATE, CERTIFICATES_BYTES_MAX, |text| {
+            SshCertificate::from_line(Kind::Host, text).ok()
         })
     }
 

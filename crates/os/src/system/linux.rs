@@ -16,9 +16,12 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
     SendFlags, recvmsg, sendmsg,
 };
-use rustix::process::{DumpableBehavior, Resource, getrlimit, set_dumpable_behavior};
+use rustix::process::{
+    DumpableBehavior, Pid, PidfdFlags, Resource, Signal, getrlimit, pidfd_open, pidfd_send_signal,
+    set_dumpable_behavior,
+};
 
-use super::{Attribute, DESCRIPTORS_MAX, Limits};
+use super::{Attribute, DESCRIPTORS_MAX, Limits, ProcessFacts};
 
 /// True if [`send_descriptors`] and [`receive_descriptors`] work.
 pub const PASSES_DESCRIPTORS: bool = true;
@@ -92,6 +95,41 @@ pub(super) fn account_name(uid: u32) -> Option<String> {
 /// Returns true if a process has ended, but is still there. A thread that hangs in the kernel keeps its files open.
 pub fn is_zombie(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| status.contains("\nState:\tZ"))
+}
+
+/// Describes another process.
+pub fn process_facts(pid: u32) -> io::Result<ProcessFacts> {
+    let status = fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    let command_line = String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/cmdline"))?).replace('\0', " ");
+    let parse = || {
+        // The name is in parentheses, and may contain some. The start is field 22 (proc_pid_stat(5)).
+        let (name, rest) = status.split_once('(')?.1.rsplit_once(')')?;
+        let started = rest.split_whitespace().nth(19)?.parse().ok()?;
+        Some(ProcessFacts { name: name.to_owned(), command_line, started })
+    };
+    parse().ok_or_else(|| io::ErrorKind::InvalidData.into())
+}
+
+/// Returns a handle of a process. Unlike an id, it never means another one (pidfd_open(2)).
+pub fn open_process(pid: u32) -> io::Result<OwnedFd> {
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
+    Ok(pidfd_open(pid, PidfdFlags::empty())?)
+}
+
+/// Blocks until a process of [`open_process`] has ended.
+pub fn wait_for_process(process: impl AsFd) -> io::Result<()> {
+    use rustix::event::{PollFd, PollFlags, poll};
+    Ok(rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&process, PollFlags::IN)], None)).map(drop)?)
+}
+
+/// Sends SIGTERM to a process of [`open_process`].
+pub fn terminate_process(process: impl AsFd) -> io::Result<()> {
+    Ok(pidfd_send_signal(process, Signal::TERM)?)
+}
+
+/// Sends SIGHUP to a process of [`open_process`].
+pub fn hang_up_process(process: impl AsFd) -> io::Result<()> {
+    Ok(pidfd_send_signal(process, Signal::HUP)?)
 }
 
 /// Returns a text that differs between machines, and stays the same until the next boot.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::LazyLock;
 
-use super::{Attribute, Limits, host_name};
+use super::{Attribute, Limits, ProcessFacts, host_name};
 
 /// True if [`send_descriptors`] and [`receive_descriptors`] work.
 pub const PASSES_DESCRIPTORS: bool = false;
@@ -46,6 +46,31 @@ pub(super) fn account_name(uid: u32) -> Option<String> {
 /// Returns false: the state of other processes is not known.
 pub fn is_zombie(_pid: u32) -> bool {
     false
+}
+
+/// Fails: only Linux describes its processes in files.
+pub fn process_facts(_pid: u32) -> io::Result<ProcessFacts> {
+    Err(needs_linux("describing another process"))
+}
+
+/// Fails: only Linux has handles for processes.
+pub fn open_process(_pid: u32) -> io::Result<OwnedFd> {
+    Err(needs_linux("watching another process"))
+}
+
+/// Fails, because [`open_process`] does.
+pub fn wait_for_process(_process: impl AsFd) -> io::Result<()> {
+    Err(needs_linux("watching another process"))
+}
+
+/// Fails, because [`open_process`] does.
+pub fn terminate_process(_process: impl AsFd) -> io::Result<()> {
+    Err(needs_linux("watching another process"))
+}
+
+/// Fails, because [`open_process`] does.
+pub fn hang_up_process(_process: impl AsFd) -> io::Result<()> {
+    Err(needs_linux("watching another process"))
 }
 
 /// Returns a text that differs between machines, and stays the same while the process runs. Other systems than

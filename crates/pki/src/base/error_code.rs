@@ -85,6 +85,8 @@ codes! {
     PLAINTEXT = 1122;
     /// A bearer token is missing or not accepted.
     BEARER_REJECTED = 1123;
+    /// An SSH key is not a certificate that Certus has made for a person, or for a worker.
+    SSH_CERTIFICATE = 1124;
 
     /// A private key does not belong to its certificate.
     KEY_MISMATCH = 1201;
@@ -322,6 +324,8 @@ codes! {
     SERVICE_EXPIRED = 3340;
     /// A node has refused its new configuration, and runs with the previous one.
     RELOAD_REFUSED = 3341;
+    /// sshd is not set up for the logins of Certus, or cannot be.
+    SSH_SETUP = 3342;
 
     /// There is already data at the place for new data.
     ALREADY_EXISTS = 4101;

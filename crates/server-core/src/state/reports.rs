@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use certus_client::view::flows::service_of;
 use certus_pki::{SpiffeId, UnixTime, error_code};
-use certus_wire::traffic::{REPORT_BYTES_MAX, bound, failures};
+use certus_wire::traffic::{REPORT_BYTES_MAX, bound, failures, ssh_service_of};
 use certus_wire::v1;
 use parking_lot::Mutex;
 use prost::Message;
@@ -65,6 +65,8 @@ struct Report {
     is_off: bool,
     /// True if the last attempt of any link has failed.
     is_failing: bool,
+    /// True if its SSH accounts follow the rules of a service.
+    has_ssh_rules: bool,
     rows: Box<[Row]>,
     /// The encoded report without its links.
     rest: Box<[u8]>,
@@ -115,6 +117,7 @@ impl Reports {
             node: state.name(&node.to_string()),
             is_off: traffic.off,
             is_failing: rows.iter().any(|row| row.is_failing),
+            has_ssh_rules: traffic.endpoints.iter().any(|endpoint| ssh_service_of(endpoint).is_some()),
             rows: rows.into(),
             rest: traffic.encode_to_vec().into(),
         });

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use certus_pki::defaults::{ACCESS_GRANT_MAX, ACCESS_GRANTS_MAX};
-use certus_pki::{Allow, Grant, ServiceName, SpiffeId};
+use certus_pki::{AccessTarget, Allow, Grant, ServiceName, SpiffeId};
 
-use super::{AccessGrant, GRANTS, GRANTS_CHANGED, NewGrant, ServiceGrants, is_withheld};
+use super::{AccessGrant, GRANTS, GRANTS_CHANGED, NewGrant, ServiceGrants, is_withheld, rows_of};
 use crate::audit::{Event, LifeCycleEvent};
 use crate::blocks::check_text;
 use crate::decision::{Abort, ChangeSet, Refusal};
@@ -17,11 +17,12 @@ pub fn all_grants(view: &dyn View) -> Result<Vec<AccessGrant>, StoreError> {
     Ok(GRANTS.span().all(view)?.into_iter().flat_map(|row| row.grants).collect())
 }
 
+/// Returns the grants for the listeners and the accounts of `service`.
 pub fn grants_of(view: &dyn View, service: &ServiceName) -> Result<Vec<AccessGrant>, StoreError> {
-    Ok(GRANTS.at(service.as_str()).get(view)?.map(|row| row.grants).unwrap_or_default())
+    Ok(rows_of(view, &GRANTS, service)?.into_iter().flat_map(|row| row.grants).collect())
 }
 
-/// Adds a grant. It replaces one for the same callers and service.
+/// Adds a grant. It replaces one for the same callers and target.
 pub fn grant(change_set: &mut ChangeSet<'_>, new: &NewGrant, by: &SpiffeId) -> Result<(), Abort> {
     check_changeable(change_set, by)?;
     check_text("reason", &new.reason)?;
@@ -47,15 +48,20 @@ pub fn grant(change_set: &mut ChangeSet<'_>, new: &NewGrant, by: &SpiffeId) -> R
     Ok(())
 }
 
-/// Ends the grants for `from`: to one service, or to all.
+/// Returns true if a revocation for `wanted` covers a grant for `to`. A service stands for its accounts too.
+pub fn is_covered(to: &AccessTarget, wanted: Option<&AccessTarget>) -> bool {
+    wanted.is_none_or(|wanted| to == wanted || (wanted.account.is_none() && to.service == wanted.service))
+}
+
+/// Ends the grants for `from`: those that `to` covers.
 pub fn revoke(
     change_set: &mut ChangeSet<'_>,
     from: &Allow,
-    to: Option<&ServiceName>,
+    to: Option<&AccessTarget>,
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     check_changeable(change_set, by)?;
-    end_grants(change_set, |grant| grant.from == *from && to.is_none_or(|to| grant.to == *to))
+    end_grants(change_set, |grant| grant.from == *from && is_covered(&grant.to, to))
 }
 
 /// Ends the chosen grants that still hold.
@@ -86,16 +92,16 @@ fn check_changeable(change_set: &ChangeSet<'_>, by: &SpiffeId) -> Result<(), Abo
     Ok(())
 }
 
-/// Writes the rows of the services whose grants differ.
+/// Writes the rows of the targets whose grants differ.
 fn write(change_set: &mut ChangeSet<'_>, before: &[AccessGrant], after: &[AccessGrant]) {
-    let mut services = BTreeMap::<_, [Vec<AccessGrant>; 2]>::new();
+    let mut targets = BTreeMap::<_, [Vec<AccessGrant>; 2]>::new();
     for (side, grants) in [before, after].into_iter().enumerate() {
-        grants.iter().for_each(|grant| services.entry(&grant.to).or_default()[side].push(grant.clone()));
+        grants.iter().for_each(|grant| targets.entry(&grant.to).or_default()[side].push(grant.clone()));
     }
-    for (service, [_, grants]) in services.into_iter().filter(|(_, [was, is])| was != is) {
+    for (to, [_, grants]) in targets.into_iter().filter(|(_, [was, is])| was != is) {
         match grants.is_empty() {
-            true => change_set.delete(GRANTS.at(service.as_str())),
-            false => change_set.put(GRANTS.at(service.as_str()), &ServiceGrants { grants }),
+            true => change_set.delete(GRANTS.at(to.to_string())),
+            false => change_set.put(GRANTS.at(to.to_string()), &ServiceGrants { grants }),
         }
     }
     change_set.wake_watchers();

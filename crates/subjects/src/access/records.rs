@@ -1,13 +1,13 @@
 //! The records of access grants.
 
-use certus_pki::{AccessRule, Allow, Lifetime, ServiceName, SpiffeId, UnixTime};
+use certus_pki::{AccessRule, AccessTarget, Allow, Lifetime, SpiffeId, UnixTime};
 
 use crate::format::Persist;
 
-/// Temporary access to a service.
+/// Temporary access to a service, or to an account on its workers.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct AccessGrant {
-    pub to: ServiceName,
+    pub to: AccessTarget,
     pub from: Allow,
     /// The first second in which it admits nobody.
     pub until: UnixTime,
@@ -23,7 +23,7 @@ impl AccessGrant {
     }
 }
 
-/// The grants of one service. Those that have ended stay until the next change of any grant.
+/// The grants of one target. Those that have ended stay until the next change of any grant.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 #[record(kind = 0x7d)]
 pub struct ServiceGrants {
@@ -33,7 +33,7 @@ pub struct ServiceGrants {
 /// An admin's request for a grant.
 #[derive(Clone, Debug, PartialEq, Eq, Persist)]
 pub struct NewGrant {
-    pub to: ServiceName,
+    pub to: AccessTarget,
     pub from: Allow,
     pub lifetime: Lifetime,
     pub reason: String,

@@ -171,7 +171,7 @@ pub enum LifeCycleEvent {
     /// Temporary access to a service was granted.
     AccessGranted(crate::access::AccessGrant) = 127,
     /// A grant was ended early. Only a refused command lacks the service.
-    AccessRevoked { to: Option<certus_pki::ServiceName>, from: certus_pki::Allow } = 128,
+    AccessRevoked { to: Option<certus_pki::AccessTarget>, from: certus_pki::Allow } = 128,
     /// A backup was made.
     BackupMade = 33,
     /// A call was refused before it became a command.

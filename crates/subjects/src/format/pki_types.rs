@@ -4,9 +4,10 @@ use std::net::IpAddr;
 
 use certus_pki::cert::CertificateError;
 use certus_pki::{
-    AccessChange, AccessRule, Allow, CertId, Certificate, Change, ClusterName, Delta, Directive, Epoch,
-    ErrorCode, Grant, GroupName, IssuerRef, KeyType, Lifetime, NodeId, PublicKey, PublicUrl, Reason,
-    Revocation, Role, Root, San, Serial, ServiceName, Sha256, SpiffeId, TokenId, TrustedRoots, UnixTime,
+    AccessChange, AccessRule, AccessTarget, Allow, CertId, Certificate, Change, ClusterName, Delta,
+    Directive, Epoch, ErrorCode, Grant, GroupName, IssuerRef, KeyType, Lifetime, NodeId, PublicKey,
+    PublicUrl, Reason, Revocation, Role, Root, San, Serial, ServiceName, Sha256, SpiffeId, TokenId,
+    TrustedRoots, UnixTime,
 };
 
 use super::{Document, Malformed, Persist, Reader, Times, Writer};
@@ -221,6 +222,7 @@ texts! {
     San, "name";
     ServiceName, "service";
     GroupName, "group";
+    AccessTarget, "target of a rule";
     PublicUrl, "public address";
 }
 
@@ -267,7 +269,7 @@ fn read_condition(from: &mut Reader<'_>, depth: usize) -> Result<Allow, Malforme
 
 persist_struct! {
     AccessRule { from, until }
-    AccessChange { service, removed, added }
+    AccessChange { to, removed, added }
 }
 
 impl Persist for KeyType {

@@ -24,7 +24,7 @@ use crate::handshake::session_store::SessionStore;
 use crate::handshake::stream::TlsStream;
 use crate::peer_check::admission::Admission;
 use crate::peer_check::authorize::{AnonymousPeers, FinishedHandshake, PeerAuthorizer};
-use crate::peer_check::handshake_notes::with_notes;
+use crate::peer_check::handshake_notes::{HandshakeNotes, with_notes, with_shared_notes};
 use crate::peer_check::verifier::{ClientVerifier, VerifyChain, named_authorities, verify};
 use crate::provider::{TimeSource, provider};
 use crate::trust::identity::Identity;
@@ -280,6 +280,26 @@ impl Server {
     /// The policy does not accept plaintext, or the date has passed.
     pub fn admit_plaintext(&self) -> Result<Admission, Rejection> {
         Admission::unauthenticated(&self.authorizer, true)
+    }
+
+    /// Admits the holder of `chain` without a handshake. Another program must check that the peer has the leaf's key.
+    ///
+    /// # Errors
+    /// The chain is not trusted, or the policy does not accept it.
+    #[doc(hidden)]
+    pub fn admit_chain(&self, chain: Vec<Vec<u8>>) -> Result<Admission, AcceptError> {
+        let own = self.authorizer.view().snapshot.identity().cloned();
+        let finished =
+            FinishedHandshake { chain: chain.into(), resumed: false, own, notes: HandshakeNotes::default() };
+        let notes = Arc::default();
+        let admitted = with_shared_notes(&notes, || {
+            let admission = Admission::of_handshake(&self.authorizer, finished)?;
+            admission.without_agent().map(|()| admission)
+        });
+        admitted.map_err(|why| AcceptError {
+            cause: HandshakeError::Rejected(why),
+            client: notes.lock().refused.take(),
+        })
     }
 
     /// Switches to the credentials of `next`, a listener that replaces this one: their future snapshots are

@@ -54,7 +54,6 @@ pub(crate) async fn with_notes<F: Future>(handshake: F) -> (F::Output, Handshake
 }
 
 /// Runs one synchronous step of a handshake that writes into `notes`.
-#[cfg(feature = "quic")]
 pub(crate) fn with_shared_notes<T>(notes: &Arc<Mutex<HandshakeNotes>>, step: impl FnOnce() -> T) -> T {
     NOTES.sync_scope(notes.clone(), step)
 }

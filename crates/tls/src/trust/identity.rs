@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use certus_pki::cert::{Certificate, CertificateError, NoIdentity};
-use certus_pki::key::KeyError;
+use certus_pki::key::{KeyError, SigningError};
 use certus_pki::{
-    CertId, Diagnostic, Explain, PrivateKey, Sha256, Signer, SpiffeId, TrustedRoots, UnixTime, error_code,
-    verify,
+    CertId, Diagnostic, Explain, PrivateKey, PublicKey, Sha256, Signer, SpiffeId, TrustedRoots, UnixTime,
+    error_code, verify,
 };
+use rustls::SignatureScheme;
 use rustls::sign::{CertifiedKey, SigningKey};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
@@ -105,6 +106,12 @@ impl Identity {
         &self.chain
     }
 
+    /// Returns the key, for signatures outside TLS.
+    #[doc(hidden)]
+    pub fn signer(&self) -> impl Signer {
+        IdentitySigner(self)
+    }
+
     /// Returns the same identity with the chain that leads to `trusted`: after the root was replaced, the
     /// issuer has another certificate.
     pub(crate) fn below(self: &Arc<Identity>, trusted: &TrustedRoots) -> Arc<Identity> {
@@ -163,6 +170,27 @@ impl Identity {
         chain.truncate(verify::CHAIN_MAX);
         let chain = chain.into_iter().map(|der| CertificateDer::from(der.to_vec())).collect();
         Arc::new(CertifiedKey::new(chain, self.key.clone()))
+    }
+}
+
+struct IdentitySigner<'a>(&'a Identity);
+
+impl Signer for IdentitySigner<'_> {
+    fn public_key(&self) -> &PublicKey {
+        &self.0.leaf.public_key
+    }
+
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, SigningError> {
+        use SignatureScheme::{ECDSA_NISTP256_SHA256, ECDSA_NISTP384_SHA384, ED25519, RSA_PKCS1_SHA256};
+        // The schemes of `PrivateKey`, one for each type of key.
+        let signer = self.0.key.choose_scheme(&[
+            ECDSA_NISTP256_SHA256,
+            ECDSA_NISTP384_SHA384,
+            ED25519,
+            RSA_PKCS1_SHA256,
+        ]);
+        let signature = signer.and_then(|signer| signer.sign(message).ok());
+        signature.ok_or(SigningError { key_type: self.public_key().key_type() })
     }
 }
 

@@ -27,7 +27,7 @@ fn the_encodings_have_not_changed() {
         ["service:api", "uri:spiffe://prod/worker/*"].map(|text| text.parse::<Allow>().unwrap());
     let nested = Allow::All(vec![other, Allow::Not(Box::new(Allow::Any(vec![api.clone()])))]);
     let access = certus_pki::AccessChange {
-        service: "db".parse().unwrap(),
+        to: "db".parse().unwrap(),
         removed: vec![AccessRule { from: api, until: None }],
         added: vec![AccessRule { from: nested, until: Some(at) }],
     };
@@ -223,7 +223,7 @@ fn the_encodings_have_not_changed() {
             LifeCycleCommand::SetRule { rule: with_groups, replace: false, by: operator() },
         ),
         checked("applied-row", &Applied { epoch, at, by: operator() }),
-        checked("access-row", &ServiceAccess { service: access.service, rules: access.added }),
+        checked("access-row", &ServiceAccess { to: access.to, rules: access.added }),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "withdrawals.hex would now be:\n{today}");

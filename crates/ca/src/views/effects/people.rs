@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use certus_pki::{Allow, ServiceName};
+use certus_pki::{AccessTarget, Allow, ServiceName};
 use certus_subjects::access::{self, GRANTS};
 use certus_subjects::blocks::{self, BLOCKS, Block, BlockTarget};
 use certus_subjects::rules;
@@ -105,6 +105,6 @@ impl Comparison<'_> {
     }
 }
 
-fn rule_name(from: &Allow, to: &ServiceName) -> String {
+fn rule_name(from: &Allow, to: &AccessTarget) -> String {
     format!("{from} -> {}{to}", ServiceName::PREFIX)
 }

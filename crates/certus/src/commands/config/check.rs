@@ -10,7 +10,7 @@ use certus_cli::output::format;
 use certus_cli::output::terminal::{Exit, count};
 use certus_client::files;
 use certus_config::{CheckOptions, Config, Finding, NodeKind, Overrides, admitted, warnings};
-use certus_node::programs::ProgramSpec;
+use certus_node::programs::{ProgramSpec, SshUsers};
 use certus_node::{E2e, ListenerSpec, Mtls, TlsSpec};
 use certus_os::accounts;
 use certus_pki::{Diagnostic, error_code};
@@ -30,6 +30,9 @@ struct Report {
     workloads: Vec<Workload>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     certificates: Vec<Certificate>,
+    /// Each SSH account with its `allow`; `*` if the cluster's rules name them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    ssh: BTreeMap<String, String>,
     warnings: Vec<String>,
     files_opened: bool,
     findings: Vec<ReportedFinding>,
@@ -203,7 +206,15 @@ impl Report {
             then: spec.then.clone(),
             check: spec.check.as_ref().map(|check| check.address.clone()),
         });
+        let ssh = match config.ssh.as_ref().map(|spec| &spec.users) {
+            Some(SshUsers::Listed(users)) => {
+                users.iter().map(|(name, allow)| (name.to_string(), allow.to_string())).collect()
+            }
+            Some(SshUsers::Cluster) => [("*".to_owned(), "the cluster's access rules".to_owned())].into(),
+            None => BTreeMap::new(),
+        };
         Report {
+            ssh,
             workloads: workloads.collect(),
             file,
             role: config.node.as_str(),
@@ -247,6 +258,7 @@ impl Report {
             let check = check.as_ref().map(|address| format!(", checked at {address}")).unwrap_or_default();
             lines.push(format!("  files     {dir}   for {} ({profile}){check}{then}", names.join(", ")));
         }
+        lines.extend(self.ssh.iter().map(|(account, allow)| format!("  ssh       {account}   for {allow}")));
         lines.join("\n")
     }
 }

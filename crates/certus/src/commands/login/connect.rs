@@ -1,8 +1,8 @@
 //! `certus connect`: a peer with this user's login, at a local port or on standard input and output.
 
-mod follow;
+pub(super) mod follow;
 mod stdio;
-mod targets;
+pub(super) mod targets;
 
 use std::time::Duration;
 

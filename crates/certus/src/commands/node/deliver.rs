@@ -1,6 +1,6 @@
-//! `certus deliver`: the part of a worker's `certificates` and `publish` that needs root.
+//! `certus deliver`: the part of a worker's `certificates`, `publish` and `ssh` that needs root.
 
-mod plan;
+pub(crate) mod plan;
 
 use std::sync::Arc;
 
@@ -29,12 +29,12 @@ struct Entry {
 }
 
 pub(crate) async fn run(context: &Context, deliver: &Deliver) -> Result<Exit, Diagnostic> {
-    let source = Arc::new(PlanSource::new(deliver));
+    let source = Arc::new(PlanSource { config: deliver.config.clone(), env_file: deliver.env_file.clone() });
     let plans = source.clone();
     let delivery =
         Delivery::new(&deliver.data_dir, &deliver.delivery_dir, certus_checks::probe::for_checks());
     let outcome = delivery.run(move |dir| plans.current_or_last(dir)).await;
-    source.check().map_err(|why| match outcome {
+    source.current().map_err(|why| match outcome {
         Ok(_) => why.fact("delivered", "the entries of the last valid configuration"),
         Err(_) => why,
     })?;

@@ -14,7 +14,7 @@ use crate::support::harness::{Daemon, Said, World, is_reached, port, service, un
 
 const PASSPHRASE: [&str; 2] = ["--passphrase-file", "pass"];
 
-fn backup(world: &World) {
+pub(crate) fn backup(world: &World) {
     world.write("pass", "correct horse\n");
     world.run(&[&["cluster", "backup", "b", "--force", "--data-dir", "m1"][..], &PASSPHRASE].concat()).ok();
 }
@@ -24,7 +24,7 @@ fn restore(world: &World, options: &[&str]) -> Said {
 }
 
 /// Loses the manager, and starts one from the backup.
-fn lose(world: &World, manager: Daemon, options: &[&str]) -> Daemon {
+pub(crate) fn lose(world: &World, manager: Daemon, options: &[&str]) -> Daemon {
     manager.end_by(Signal::KILL);
     fs::remove_dir_all(world.path("m1")).unwrap();
     restore(world, &[&["--data-dir", "m1"], options].concat()).ok();
@@ -49,7 +49,7 @@ fn token_for(world: &World, file: &str, options: &[&str]) {
     world.write_secret(file, &world.run(&[&["token", "create"], options].concat()).ok().stdout);
 }
 
-fn join(world: &World, id: &str) -> (Daemon, String) {
+pub(crate) fn join(world: &World, id: &str) -> (Daemon, String) {
     let (token, address) = (format!("{id}.token"), format!("127.0.0.1:{}", port()));
     token_for(world, &token, &["--role", "manager", "--id", id, "--replace"]);
     let join = ["manager", "join", "--manager", &world.manager_address(), "--token-file", &token];

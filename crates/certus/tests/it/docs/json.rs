@@ -3,6 +3,7 @@
 mod cluster;
 mod files;
 mod reference;
+mod ssh;
 
 use crate::support::harness::World;
 use reference::Book;
@@ -20,6 +21,7 @@ fn every_document_has_the_documented_format() {
         scope.spawn(|| cluster::adopted(&book));
         scope.spawn(|| cluster::operators(&book));
         scope.spawn(|| cluster::services(&book));
+        scope.spawn(|| ssh::run(&book));
         cluster::nodes(&book);
     });
     let left = book.not_seen();

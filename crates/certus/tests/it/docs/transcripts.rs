@@ -204,6 +204,7 @@ pages! {
     tutorials_nginx: "tutorials/nginx.md", "nginx";
     tutorials_services: "tutorials/services.md";
     tutorials_postgresql: "tutorials/postgresql.md", "pg_createcluster";
+    tutorials_ssh: "tutorials/ssh.md", "sshd";
     tutorials_people: "tutorials/people.md", "pg_createcluster";
     upgrading: "upgrading.md";
     vault_login: "vault-login.md", "bao";

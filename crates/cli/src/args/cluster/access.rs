@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use certus_pki::{LabelError, Lifetime, ServiceName, UnixTime};
+use certus_pki::{AccountName, LabelError, Lifetime, ServiceName, UnixTime};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
 
@@ -16,6 +16,7 @@ the others, the rules that it lacks are removed:
   access:                            # who may call which service
     - {to: service:payments, from: [service:api, service:refunds]}
     - {to: service:db, from: service:batch, until: 2027-02-01}
+    - {to: service:db, as: deploy, from: group:sre}      # an SSH account on its workers
   admit:                             # join rules, with the options of `admit add`
     shop: {service_account: shop/*, member_of: shop}
   workloads: {db: [db-*]}            # as with `workload allow`
@@ -92,7 +93,9 @@ Examples:
 
 Examples:
   certus access grant dana@example.org --to db --for 2h --reason INC-4711
-  certus access grant group:sre --to payments --for 30m --reason 'failover drill'"
+  certus access grant group:sre --to payments --for 30m --reason 'failover drill'
+  certus access grant dana@example.org --to db --as deploy --for 1h --reason INC-4711
+      SSH, on the workers of db that have `ssh: {users: cluster}`"
 )]
 pub struct GrantAccess {
     /// An id, the e-mail address of a person with single sign-on, or a condition such as group:NAME
@@ -101,6 +104,9 @@ pub struct GrantAccess {
     /// The service
     #[arg(long, value_name = "SERVICE", value_parser = service)]
     pub to: ServiceName,
+    /// An SSH account on the workers of the service, instead of its listeners
+    #[arg(long = "as", value_name = "ACCOUNT")]
+    pub account: Option<AccountName>,
     /// How long the access lasts; at most 30d
     #[arg(long = "for", value_name = "TIME")]
     pub lifetime: Lifetime,
@@ -126,9 +132,12 @@ pub struct RevokeAccess {
     /// The caller, as in `certus access grant`
     #[arg(value_name = "WHO", value_parser = NonEmptyStringValueParser::new())]
     pub who: String,
-    /// Only the grant for this service
+    /// Only the grants for this service and its SSH accounts
     #[arg(long, value_name = "SERVICE", value_parser = service)]
     pub to: Option<ServiceName>,
+    /// Only the grant for this SSH account
+    #[arg(long = "as", value_name = "ACCOUNT", requires = "to")]
+    pub account: Option<AccountName>,
     /// Longest time to wait for the workers
     #[arg(long, value_name = "TIME", default_value = "30s")]
     pub timeout: Lifetime,

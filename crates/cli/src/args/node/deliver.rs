@@ -7,8 +7,8 @@ use clap::Args;
 /// `certus deliver`.
 #[derive(Args)]
 #[command(
-    after_help = "Copies the files that a worker has staged for `certificates` and `publish` to the applications, sets
-owner and mode, runs `then` and `check`, and exits. It skips what is already done, and calls no
+    after_help = "Copies the files that a worker has staged for `certificates`, `publish` and `ssh` to the applications,
+sets owner and mode, runs `then` and `check`, and exits. It skips what is already done, and calls no
 manager. The configuration must be writable only by root. Exits with 3 if an entry failed.
 
 certus-deliver.path runs it when the worker has something new, and every 30 seconds. A worker

@@ -35,7 +35,7 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
         "Operate a cluster",
         &[
             ("cluster, manager", "Status, settings, root, backups, audit log; the managers"),
-            ("login, connect", "Get your identity; reach a service with it"),
+            ("login, connect, ssh", "Get your identity; reach a service or a host with it"),
             ("access, apply", "Who may call which service: list, grant, set from a file"),
             ("service, node", "Services and their replicas; list, drain and remove nodes"),
             ("token, admit", "Let nodes and operators join: by a token, or by OIDC"),
@@ -61,8 +61,11 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
 ];
 
 /// The commands that call managers or keep data in the user's directory. Only their help has `--manager` and `--home`.
-const OF_CLUSTERS: [&str; 19] = [
+const OF_CLUSTERS: [&str; 22] = [
     "connect",
+    "ssh config",
+    "ssh explain",
+    "ssh prepare",
     "cluster",
     "service",
     "node",
@@ -160,7 +163,7 @@ fn overview() -> String {
     for (task, commands) in OVERVIEW {
         let _ = write!(text, "\n{task}:");
         for (names, about) in commands {
-            let _ = write!(text, "\n  {names:<19}{about}");
+            let _ = write!(text, "\n  {names:<21}{about}");
         }
     }
     text + "\n\nFor options and examples, run `certus help COMMAND`.\n"

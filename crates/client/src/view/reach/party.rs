@@ -1,6 +1,7 @@
 //! One side of an explanation: its standing, its certificate, and its report.
 
 use certus_pki::{AgentProof, Caller, CertId, Certificate, ClusterName, OtherNames, Peer, Sha256, UnixTime};
+use certus_wire::traffic::SSH;
 use certus_wire::v1;
 
 use super::endpoint::Endpoint;
@@ -36,6 +37,8 @@ pub(super) struct Party<'a> {
     pub(super) traffic: Result<&'a v1::Traffic, String>,
     pub(super) listeners: Vec<Endpoint<'a>>,
     pub(super) entries: Vec<Endpoint<'a>>,
+    /// Its SSH accounts.
+    pub(super) accounts: Vec<Endpoint<'a>>,
     /// When its certificate was issued.
     pub(super) issued_at: i64,
     /// When it connected to its manager; zero if it has none.
@@ -99,13 +102,15 @@ impl<'a> Party<'a> {
         let traffic = traffic_of(report);
         let endpoints = |dialed| {
             let all = traffic.iter().flat_map(|traffic| &traffic.endpoints);
-            all.filter(|one| one.dialed == dialed).map(Endpoint::of).collect()
+            Vec::from_iter(all.filter(|one| one.dialed == dialed).map(Endpoint::of))
         };
+        let (accounts, listeners) = endpoints(false).into_iter().partition(|one| one.transport == SSH);
         Party {
             identity,
             id,
             is_workload: false,
-            listeners: endpoints(false),
+            listeners,
+            accounts,
             entries: endpoints(true),
             traffic,
             issued_at: node.newest.as_ref().map_or(0, |cert| cert.issued_at),
@@ -137,6 +142,7 @@ impl<'a> Party<'a> {
             traffic: Err(format!("{id} does its own TLS, and sends no reports")),
             listeners: Vec::new(),
             entries: Vec::new(),
+            accounts: Vec::new(),
             issued_at: cert.map_or(0, |cert| cert.issued_at),
             connected_at: 0,
             certified: peer.map(|peer| (peer, OtherNames::of_workload(cluster, &workload.name))),

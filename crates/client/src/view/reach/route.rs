@@ -3,6 +3,8 @@
 use certus_pki::access::alternatives;
 use certus_pki::{AgentProof, Allow, Caller, Explain, Rejection, ServiceName, SpiffeId};
 
+use certus_wire::traffic::SSH_ACCOUNT;
+
 use super::attempts::{Attempts, Outcome};
 use super::endpoint::{Endpoint, Expects};
 use super::pair::Pair;
@@ -38,6 +40,29 @@ impl Pair<'_> {
             }
         }
         routes
+    }
+
+    /// Returns a step for each SSH account of the server if the caller is a person, and the accounts that she may use.
+    pub(super) fn logins(&self) -> (Vec<Step>, Vec<&str>) {
+        let (mut steps, mut open) = (Vec::new(), Vec::new());
+        if self.server.accounts.is_empty() || !self.caller.identity.contains("/client/") {
+            return (steps, open);
+        }
+        for listener in &self.server.accounts {
+            let Some(account) = listener.name.strip_prefix(SSH_ACCOUNT) else { continue };
+            // The question names no account, so nobody is told to open this one.
+            let step = Step { about: "ssh", hint: None, ..self.allow_step(None, listener) };
+            open.extend((step.verdict == Yes && !open.contains(&account)).then_some(account));
+            steps.push(step);
+        }
+        if steps.is_empty() {
+            steps.push(Step::new(
+                "ssh",
+                No,
+                format!("no rule with `as` is for a service of {}", self.server.id),
+            ));
+        }
+        (steps, open)
     }
 
     /// Checks one route. `is_unclear` is true if the question fits other listeners as well as this one.

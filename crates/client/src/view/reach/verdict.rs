@@ -28,7 +28,7 @@ impl Verdict {
 /// One condition of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Step {
-    /// `caller`, `server`, `peer`, `listener`, `allow`, `certificate` or `attempts`.
+    /// `caller`, `server`, `peer`, `listener`, `allow`, `certificate`, `attempts` or `ssh`.
     pub about: &'static str,
     /// Its result.
     pub verdict: Verdict,

@@ -54,6 +54,7 @@ impl Session<'_> {
         let now = Instant::now();
         self.request_at = now + DELIVERY_INTERVAL;
         let since = self.request.take().and_then(|open| open.unanswered_since).unwrap_or(now);
+        self.stage_host_certificate().await;
         self.progress().for_each(|progress| progress.is_requested = progress.is_staged);
         if !self.progress().any(|progress| progress.is_requested) {
             return;

@@ -1,16 +1,73 @@
-//! The access rules of a cluster: which callers the listeners of each service admit, and until when.
+//! The access rules of a cluster: which callers the listeners and SSH accounts of each service admit, and until when.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::str::FromStr;
 
 use super::Allow;
 use crate::base::defaults::{ACCESS_RULE_CHARS_MAX, ACCESS_RULES_MAX, ACCESS_RULES_PER_SERVICE_MAX};
 use crate::base::diagnostic::Diagnostic;
 use crate::base::error_code;
 use crate::base::time::UnixTime;
+use crate::names::account::AccountName;
+use crate::names::name::Role;
 use crate::names::service::ServiceName;
 
-/// One rule of a service.
+/// What a rule opens: the listeners of a service, or one SSH account on its workers. Its text is `db`, or `db as deploy`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AccessTarget {
+    /// The service.
+    pub service: ServiceName,
+    /// The account; `None` for the listeners.
+    pub account: Option<AccountName>,
+}
+
+impl AccessTarget {
+    const SEPARATOR: &str = " as ";
+
+    /// Returns the beginning of the text of each target with an account of `service`.
+    pub fn accounts_prefix(service: &ServiceName) -> String {
+        format!("{service}{}", AccessTarget::SEPARATOR)
+    }
+
+    /// Returns the text by which a worker reports that its accounts follow the rules of `service`. No rule has it.
+    pub fn all_accounts(service: &ServiceName) -> String {
+        AccessTarget::accounts_prefix(service) + "*"
+    }
+
+    /// Returns the service in the text of a target, if that is about accounts.
+    pub fn service_of_accounts(text: &str) -> Option<&str> {
+        Some(text.split_once(AccessTarget::SEPARATOR)?.0)
+    }
+}
+
+impl From<ServiceName> for AccessTarget {
+    fn from(service: ServiceName) -> AccessTarget {
+        AccessTarget { service, account: None }
+    }
+}
+
+impl FromStr for AccessTarget {
+    type Err = Box<dyn std::error::Error + Send + Sync>;
+
+    fn from_str(text: &str) -> Result<AccessTarget, Self::Err> {
+        Ok(match text.split_once(AccessTarget::SEPARATOR) {
+            Some((service, account)) => {
+                AccessTarget { service: service.parse()?, account: Some(account.parse()?) }
+            }
+            None => text.parse::<ServiceName>()?.into(),
+        })
+    }
+}
+
+impl fmt::Display for AccessTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.service)?;
+        self.account.iter().try_for_each(|account| write!(f, "{}{account}", AccessTarget::SEPARATOR))
+    }
+}
+
+/// One rule of a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessRule {
     /// The callers that it admits.
@@ -41,6 +98,25 @@ impl AccessRule {
                 .then(|| format!("a condition has more than {ACCESS_RULE_CHARS_MAX} characters")),
         }
     }
+
+    /// Returns why `from` cannot say who may use an SSH account.
+    pub fn fault_for_account(from: &Allow) -> Option<String> {
+        let is_other = |condition: &&Allow| match condition {
+            Allow::Id(pattern) => pattern.role.is_some_and(|role| role != Role::Client),
+            Allow::Service(..)
+            | Allow::Agent(_)
+            | Allow::Bearer(_)
+            | Allow::CommonName(_)
+            | Allow::Plaintext => true,
+            _ => false,
+        };
+        match from.conditions().into_iter().find(is_other) {
+            Some(other) => {
+                Some(format!("`{other}` matches no person; write group:NAME or spiffe://CLUSTER/client/ID"))
+            }
+            None => from.negates_group_alone().then(|| Allow::NEGATED_GROUP.to_owned()),
+        }
+    }
 }
 
 impl fmt::Display for AccessRule {
@@ -50,41 +126,41 @@ impl fmt::Display for AccessRule {
     }
 }
 
-/// The difference between two sets of rules, for one service.
+/// The difference between two sets of rules, for one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessChange {
-    /// The service.
-    pub service: ServiceName,
+    /// The target.
+    pub to: AccessTarget,
     /// The rules that only the first set has.
     pub removed: Vec<AccessRule>,
     /// The rules that only the second set has.
     pub added: Vec<AccessRule>,
 }
 
-/// Rules by service. Their order and their grouping in a file do not matter: each entry of a list is one rule.
+/// Rules by target. Their order and their grouping in a file do not matter: each entry of a list is one rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AccessRules(BTreeMap<ServiceName, Vec<AccessRule>>);
+pub struct AccessRules(BTreeMap<AccessTarget, Vec<AccessRule>>);
 
-impl FromIterator<(ServiceName, AccessRule)> for AccessRules {
-    fn from_iter<I: IntoIterator<Item = (ServiceName, AccessRule)>>(rules: I) -> AccessRules {
-        let mut by_service = BTreeMap::<_, Vec<_>>::new();
-        for (service, AccessRule { from, until }) in rules {
+impl FromIterator<(AccessTarget, AccessRule)> for AccessRules {
+    fn from_iter<I: IntoIterator<Item = (AccessTarget, AccessRule)>>(rules: I) -> AccessRules {
+        let mut by_target = BTreeMap::<_, Vec<_>>::new();
+        for (to, AccessRule { from, until }) in rules {
             let rules = alternatives(from).into_iter().map(|from| AccessRule { from, until });
-            by_service.entry(service).or_default().extend(rules);
+            by_target.entry(to).or_default().extend(rules);
         }
-        by_service.retain(|_, rules| {
+        by_target.retain(|_, rules| {
             rules.sort_by_cached_key(|rule| (rule.from.to_string(), rule.until));
             rules.dedup();
             !rules.is_empty()
         });
-        AccessRules(by_service)
+        AccessRules(by_target)
     }
 }
 
 impl AccessRules {
-    /// Iterates over all rules, by service and then by caller.
-    pub fn iter(&self) -> impl Iterator<Item = (&ServiceName, &AccessRule)> {
-        self.0.iter().flat_map(|(service, rules)| rules.iter().map(move |rule| (service, rule)))
+    /// Iterates over all rules, by target and then by caller.
+    pub fn iter(&self) -> impl Iterator<Item = (&AccessTarget, &AccessRule)> {
+        self.0.iter().flat_map(|(to, rules)| rules.iter().map(move |rule| (to, rule)))
     }
 
     /// Returns the number of rules.
@@ -92,14 +168,14 @@ impl AccessRules {
         self.0.values().map(Vec::len).sum()
     }
 
-    /// Returns the rules of `service`.
-    pub fn of(&self, service: &ServiceName) -> &[AccessRule] {
-        self.0.get(service).map_or(&[], Vec::as_slice)
+    /// Returns the rules of `to`.
+    pub fn of(&self, to: &AccessTarget) -> &[AccessRule] {
+        self.0.get(to).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the condition that the listeners of `service` apply at `now`. Without a rule, nobody matches.
-    pub fn allow(&self, service: &ServiceName, now: UnixTime) -> Allow {
-        let valid = self.of(service).iter().filter(|rule| rule.is_valid_at(now));
+    /// Returns the condition that `to` applies at `now`. Without a rule, nobody matches.
+    pub fn allow(&self, to: &AccessTarget, now: UnixTime) -> Allow {
+        let valid = self.of(to).iter().filter(|rule| rule.is_valid_at(now));
         Allow::Any(valid.map(|rule| rule.from.clone()).collect())
     }
 
@@ -110,19 +186,19 @@ impl AccessRules {
 
     /// Returns the changes that turn these rules into `next`.
     pub fn changes_to(&self, next: &AccessRules) -> Vec<AccessChange> {
-        let mut services = Vec::from_iter(self.0.keys().chain(next.0.keys()));
-        services.sort();
-        services.dedup();
-        services.retain(|service| self.of(service) != next.of(service));
+        let mut targets = Vec::from_iter(self.0.keys().chain(next.0.keys()));
+        targets.sort();
+        targets.dedup();
+        targets.retain(|to| self.of(to) != next.of(to));
         let only = |own: &[AccessRule], other: &[AccessRule]| {
             Vec::from_iter(own.iter().filter(|rule| !other.contains(rule)).cloned())
         };
-        let change = |service: &ServiceName| AccessChange {
-            service: service.clone(),
-            removed: only(self.of(service), next.of(service)),
-            added: only(next.of(service), self.of(service)),
+        let change = |to: &AccessTarget| AccessChange {
+            to: to.clone(),
+            removed: only(self.of(to), next.of(to)),
+            added: only(next.of(to), self.of(to)),
         };
-        services.into_iter().map(change).collect()
+        targets.into_iter().map(change).collect()
     }
 
     /// Checks the limits.
@@ -139,16 +215,16 @@ impl AccessRules {
         if self.count() > ACCESS_RULES_MAX {
             return Err(too_many("the cluster", ACCESS_RULES_MAX, self.count()));
         }
-        for (service, rules) in &self.0 {
+        for (to, rules) in &self.0 {
             if rules.len() > ACCESS_RULES_PER_SERVICE_MAX {
                 return Err(too_many(
-                    &format!("the service {service}"),
+                    &format!("the service {to}"),
                     ACCESS_RULES_PER_SERVICE_MAX,
                     rules.len(),
                 ));
             }
             if let Some(fault) = rules.iter().find_map(|rule| AccessRule::fault_of(&rule.from)) {
-                return Err(Diagnostic::new(error_code::CONFIGURATION, fault).fact("service", service));
+                return Err(Diagnostic::new(error_code::CONFIGURATION, fault).fact("service", to));
             }
         }
         Ok(())
@@ -199,10 +275,29 @@ mod tests {
             ("db<a", "db<a@5", "db -1 +1"),
             ("db<a,b", "pay<a", "db -2 +0, pay -0 +1"),
         ] {
-            let text =
-                |one: &AccessChange| format!("{} -{} +{}", one.service, one.removed.len(), one.added.len());
+            let text = |one: &AccessChange| format!("{} -{} +{}", one.to, one.removed.len(), one.added.len());
             let changes = rules(before).changes_to(&rules(after));
             assert_eq!(Vec::from_iter(changes.iter().map(text)).join(", "), expected, "{before} to {after}");
+        }
+    }
+
+    #[test]
+    fn a_rule_for_an_account_opens_neither_the_listeners_nor_another_account() {
+        let target = |text: &str| text.parse::<AccessTarget>();
+        let rule = AccessRule { from: Allow::Anyone, until: None };
+        let rules = AccessRules::from_iter([(target("db as deploy").unwrap(), rule)]);
+        for (to, is_open) in
+            [("db as deploy", true), ("db", false), ("db as root", false), ("web as deploy", false)]
+        {
+            assert_eq!(
+                rules.allow(&target(to).unwrap(), UnixTime::from_secs(0)).is_anyone(),
+                is_open,
+                "{to}"
+            );
+            assert_eq!(target(to).unwrap().to_string(), to);
+        }
+        for text in ["db as *", "db as ", " as root", "db as -oX", "db as a b", "db as a\nb"] {
+            assert!(target(text).is_err(), "{text}");
         }
     }
 

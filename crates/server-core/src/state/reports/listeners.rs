@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use certus_pki::error_code;
+use certus_pki::{AccessTarget, error_code};
 use certus_wire::v1;
 use prost::Message;
 
@@ -35,17 +35,23 @@ fn of_node(
     let node = report.node.whole.to_string();
     let served = directory.served_by(&node);
     let mut list = v1::ListenerList::default();
-    if !is_wanted("") && !served.iter().any(|service| is_wanted(service)) {
+    let is_concerned = is_wanted("") || served.iter().any(|service| is_wanted(service));
+    if !is_concerned && !report.has_ssh_rules {
         return list;
     }
     let traffic = v1::Traffic::decode(&*report.rest).unwrap_or_default();
-    list.unknown.extend((traffic.off || traffic.incomplete).then(|| node.clone()));
+    list.unknown.extend((is_concerned && (traffic.off || traffic.incomplete)).then(|| node.clone()));
     for v1::Endpoint { name, allow, settings, address, transport, other_trust, .. } in
         traffic.endpoints.into_iter().filter(|one| !one.dialed)
     {
         let v1::EndpointSettings { service, follows_rules, .. } = settings.unwrap_or_default();
         // Only a member speaks for a service: another worker could have rules suggested for it.
-        if service.is_empty() || (is_wanted(&service) && served.contains(&service)) {
+        let is_listed = match AccessTarget::service_of_accounts(&service) {
+            Some(service) => is_wanted(service),
+            None if service.is_empty() => is_concerned,
+            None => is_wanted(&service) && served.contains(&service),
+        };
+        if is_listed {
             let rows = report.rows.iter().filter(|row| with_callers && !row.is_dialed && *row.name == name);
             let callers = rows.filter_map(caller).collect();
             let (address, transport) =

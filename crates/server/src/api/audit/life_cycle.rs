@@ -197,8 +197,8 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             let (name, facts) = super::describe(&Event::CertRevoked { cert: *cert, reason: *reason });
             (name, [owner(node, names), facts].concat())
         }
-        LifeCycleEvent::AccessChanged(certus_pki::AccessChange { service, removed, added }) => {
-            let service = vec![("service", service.to_string())];
+        LifeCycleEvent::AccessChanged(certus_pki::AccessChange { to, removed, added }) => {
+            let service = vec![("service", to.to_string())];
             (
                 "access_changed",
                 [service, list("removed", removed.iter()), list("added", added.iter())].concat(),

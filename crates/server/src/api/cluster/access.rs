@@ -4,6 +4,7 @@ mod callers;
 mod file;
 mod grants;
 mod log;
+mod logins;
 mod plan;
 mod provider_keys;
 mod steps;
@@ -13,7 +14,7 @@ mod tests;
 
 use certus_ca::access;
 use certus_client::view::format::{named, short_node};
-use certus_pki::{Epoch, ServiceName, SpiffeId};
+use certus_pki::{AccessTarget, Epoch, ServiceName, SpiffeId};
 use certus_server_core::state::group::REPLY_WITHIN;
 use certus_server_core::state::manager_clients::ManagerClient;
 use certus_server_core::state::replicated_state::StateError;
@@ -44,8 +45,9 @@ impl Cluster {
             };
             Ok((rules, access::all_grants(view)?, access::is_withheld(view)?))
         })?;
-        grants
-            .retain(|grant| state.now() < grant.until && service.as_ref().is_none_or(|own| grant.to == *own));
+        grants.retain(|grant| {
+            state.now() < grant.until && service.as_ref().is_none_or(|own| grant.to.service == *own)
+        });
         let mut list = v1::AccessList {
             rules: rules.iter().map(rule_to_wire).collect(),
             grants: grants.iter().map(grants::to_wire).collect(),
@@ -150,15 +152,16 @@ impl Cluster {
             else {
                 continue;
             };
-            let Ok(service) = settings.service.parse::<ServiceName>() else { continue };
+            let Ok(to) = settings.service.parse::<AccessTarget>() else { continue };
             state.read(|view| {
-                let granted = access::grants_of(view, &service)?.into_iter().map(|grant| grant.at);
+                let grants = access::grants_of(view, &to.service)?.into_iter();
+                let granted = grants.filter(|grant| grant.to == to).map(|grant| grant.at);
                 let Some(changed_at) = granted.chain(access::last_applied(view)?.map(|last| last.at)).max()
                 else {
                     return Ok(());
                 };
                 let allow =
-                    access::enforced(view, std::slice::from_ref(&service))?.allow(&service, state.now());
+                    access::enforced(view, std::slice::from_ref(&to.service))?.allow(&to, state.now());
                 let allow = Some(condition_to_wire(&if settings.uses_tokens {
                     allow.requiring_tokens()
                 } else {

@@ -205,12 +205,16 @@ impl Watcher<'_> {
                 tokio::time::sleep(SERVICE_REPORT_PAUSE).await;
             }
         }
-        if let Some(traffic) = report.traffic.take() {
+        if let Some(mut traffic) = report.traffic.take() {
             progress.traffic_reports += 1;
             if progress.traffic_reports <= TRAFFIC_REPORTS_MAX {
                 if !self.counts_calls && (traffic.off || traffic.endpoints.iter().any(|one| !one.dialed)) {
                     context.access_log.record_gap(&node.id, context.state.now());
                 }
+                let is_member = |service: &str| self.access.0.iter().any(|own| own.as_str() == service);
+                traffic
+                    .endpoints
+                    .retain(|one| certus_wire::traffic::ssh_service_of(one).is_none_or(is_member));
                 context.reports.record(node, stream, traffic, context.state.now());
             }
         }

@@ -42,7 +42,8 @@ fn apply_nothing(world: &mut World) {
 /// Returns the ids that the listeners of `db` admit now.
 fn admitted(world: &World) -> Vec<String> {
     let db = "db".parse().unwrap();
-    let allow = access::enforced(&world.store, std::slice::from_ref(&db)).unwrap().allow(&db, world.now);
+    let allow =
+        access::enforced(&world.store, std::slice::from_ref(&db)).unwrap().allow(&db.into(), world.now);
     allow.conditions().iter().map(|from| from.to_string().replace("spiffe://prod/client/", "")).collect()
 }
 

@@ -5,7 +5,7 @@ use certus_cli::context::Context;
 use certus_cli::events::enforcement::{self, EnforcementData};
 use certus_cli::output::format;
 use certus_cli::output::terminal::Exit;
-use certus_pki::{Diagnostic, Lifetime, ServiceName};
+use certus_pki::{AccessTarget, Diagnostic, Lifetime, ServiceName};
 use certus_runtime::clock::duration;
 use certus_wire::access::rule_from_wire;
 use certus_wire::v1;
@@ -31,14 +31,18 @@ struct GrantData {
 }
 
 pub(super) async fn grant(context: &Context, args: GrantAccess) -> Result<Exit, Diagnostic> {
-    let GrantAccess { who: from, to, lifetime, reason, timeout } = args;
+    let GrantAccess { who: from, to: service, account, lifetime, reason, timeout } = args;
+    let to = AccessTarget { service, account };
     let request =
         v1::GrantAccessRequest { from, to: to.to_string(), lifetime_secs: Some(lifetime.secs()), reason };
     change(context, request, timeout).await
 }
 
 pub(super) async fn revoke(context: &Context, args: RevokeAccess) -> Result<Exit, Diagnostic> {
-    let to = args.to.map(|to| to.to_string()).unwrap_or_default();
+    let to = args
+        .to
+        .map(|service| AccessTarget { service, account: args.account }.to_string())
+        .unwrap_or_default();
     change(context, v1::GrantAccessRequest { from: args.who, to, ..Default::default() }, args.timeout).await
 }
 

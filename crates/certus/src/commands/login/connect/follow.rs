@@ -8,12 +8,14 @@ use certus_cli::context::Context;
 use certus_cli::output::format;
 use certus_client::operator::ManagerClient;
 use certus_node::proxy::ProxyContext;
-use certus_pki::{Diagnostic, ErrorCode, GroupName, SpiffeId, defaults, error_code};
+use certus_pki::{Diagnostic, ErrorCode, SpiffeId, defaults, error_code};
 use certus_runtime::clock::{duration, system_clock};
 use certus_tls::{Credentials, Publisher, Snapshot};
 use certus_wire::v1;
 use parking_lot::Mutex;
 use tokio::time::sleep;
+
+use super::targets::Denial;
 
 /// How often the login's file and the failures are looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -104,10 +106,14 @@ impl<'a> Follower<'a> {
     /// Says why the managers expect `target` to refuse this user.
     pub(super) fn refusal(&self, target: &v1::Target) -> Diagnostic {
         let current = self.publisher.current();
-        let groups = current.identity().into_iter().flat_map(|own| GroupName::all_in(&own.leaf().sans));
-        let groups = Vec::from_iter(groups.map(|group| group.to_string()));
-        let login = self.context.has_sso(&self.identity).then(|| self.context.next_command("login"));
-        super::targets::refusal(target, &self.identity, &groups, login)
+        let names = current.identity().map_or(&[][..], |own| &own.leaf().sans);
+        let (to, own) = (&target.to, &self.identity);
+        let denial = Denial {
+            message: format!("you may not connect to {to}"),
+            to: to.clone(),
+            own_list: "`allow` of that listener".to_owned(),
+        };
+        super::targets::refusal(self.context, target, own, names, denial)
     }
 
     /// Replaces the failure of a connection by its cause, if the managers or the login show one.
@@ -220,7 +226,7 @@ impl<'a> Follower<'a> {
 }
 
 /// Returns true if the managers have refused this user's certificate.
-pub(super) fn is_about_login(why: &Diagnostic) -> bool {
+pub(crate) fn is_about_login(why: &Diagnostic) -> bool {
     [
         error_code::REVOKED,
         error_code::PEER_REJECTED_US,

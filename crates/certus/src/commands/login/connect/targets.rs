@@ -3,7 +3,7 @@
 use certus_cli::context::Context;
 use certus_cli::output::format;
 use certus_cli::output::terminal::{Exit, table};
-use certus_pki::{Diagnostic, SpiffeId, error_code};
+use certus_pki::{Diagnostic, GroupName, San, SpiffeId, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 
@@ -57,23 +57,37 @@ pub(super) async fn list(context: &Context) -> Result<Exit, Diagnostic> {
     Ok(Exit::Done)
 }
 
-/// Returns the error for a `target` that refuses the user `own`. `login` is the command that fetches her groups again.
-pub(super) fn refusal(
+/// The words for one kind of target.
+pub(crate) struct Denial {
+    pub(crate) message: String,
+    /// The value of `--to` in a grant, and the options after it.
+    pub(crate) to: String,
+    /// The list that decides if the cluster's rules do not.
+    pub(crate) own_list: String,
+}
+
+/// Returns the error for a `target` that refuses the user `own`, whose certificate has `names`.
+pub(crate) fn refusal(
+    context: &Context,
     target: &v1::Target,
     own: &SpiffeId,
-    groups: &[String],
-    login: Option<String>,
+    names: &[San],
+    Denial { message, to, own_list }: Denial,
 ) -> Diagnostic {
-    let v1::Target { to, lacks, .. } = target;
+    let (lacks, login) = (&target.lacks, context.has_sso(own).then(|| context.next_command("login")));
+    let groups = Vec::from_iter(GroupName::all_in(names).map(|group| group.to_string()));
     let groups =
         if groups.is_empty() { "no group".to_owned() } else { format!("the groups {}", groups.join(", ")) };
-    let mut why = Diagnostic::new(error_code::NOT_ALLOWED, format!("you may not connect to {to}"))
+    let mut why = Diagnostic::new(error_code::NOT_ALLOWED, message)
         .fact("you are", format!("{}, with {groups}", own.id));
     if let Some(end) = target.until {
         why = why.fact("ended", format!("your access, at {}", format::at(end)));
     }
-    let rule = if target.follows_rules { "a rule or a grant" } else { "an entry in its `allow`" };
-    let wanted = lacks.iter().cloned().chain([format!("{rule} for you")]);
+    let rule = match target.follows_rules {
+        true => "a rule or a grant for you".to_owned(),
+        false => format!("an entry in {own_list}"),
+    };
+    let wanted = lacks.iter().cloned().chain([rule]);
     let by_group = login
         .filter(|_| !lacks.is_empty())
         .map(|login| format!("if you were given such a group since your login, run: {login}. "));
@@ -82,7 +96,7 @@ pub(super) fn refusal(
             "An admin can run: certus access grant client/{} --to {to} --for 2h --reason TEXT",
             own.id
         ),
-        false => format!("An admin can add {own} to `allow` of that listener"),
+        false => format!("An admin can add {own} to {own_list}"),
     };
     why.fact("you lack", Vec::from_iter(wanted).join(", or ")).hint(match by_group {
         Some(by_group) => by_group + &by_admin,

@@ -6,7 +6,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use certus_cli::args::Deliver;
 use certus_config::{CONFIG_BYTES_MAX, parse_plan};
 use certus_node::programs::Plan;
 use certus_os::files::directory::{Access, Directory, read_trusted};
@@ -22,19 +21,15 @@ const LAST_VALID: &str = "last-valid-config";
 type Bytes = Zeroizing<Vec<u8>>;
 
 /// The configuration, and the file with its variables.
-pub(super) struct PlanSource {
-    config: PathBuf,
-    env_file: Option<PathBuf>,
+pub(crate) struct PlanSource {
+    pub(crate) config: PathBuf,
+    pub(crate) env_file: Option<PathBuf>,
 }
 
 impl PlanSource {
-    pub(super) fn new(deliver: &Deliver) -> PlanSource {
-        PlanSource { config: deliver.config.clone(), env_file: deliver.env_file.clone() }
-    }
-
-    /// Checks that the files can be trusted, and are valid.
-    pub(super) fn check(&self) -> Result<(), Diagnostic> {
-        self.parse(&read(&self.config)?, &self.variables()?).map(drop)
+    /// Returns the plan of the files, if they can be trusted and are valid.
+    pub(crate) fn current(&self) -> Result<Plan, Diagnostic> {
+        Ok(self.parse(&read(&self.config)?, &self.variables()?)?.0)
     }
 
     /// Returns the plan of the files, and keeps a copy in `dir`. If they are invalid, empty or missing, returns the plan of

@@ -37,6 +37,11 @@ impl Book {
         self.seen.lock().unwrap().insert(heading.to_owned());
     }
 
+    /// Leaves out a format for which this machine lacks a program.
+    pub(super) fn skip(&self, heading: &str) {
+        self.seen.lock().unwrap().insert(heading.to_owned());
+    }
+
     /// Returns the headings that were not compared with any output.
     pub(super) fn not_seen(&self) -> Vec<String> {
         let seen = self.seen.lock().unwrap();

@@ -18,8 +18,12 @@ cp -dR --preserve=mode /etc/. /run/etc 2>/dev/null || true
 mount --rbind /run/etc /etc
 rm -rf /etc/hosts /etc/certus
 cp hosts /etc/hosts
-echo 'ann:x:1000:1000::/home/ann:/bin/bash' >/etc/passwd
-echo 'ann:x:1000:' >/etc/group
+if [ -n "${AS_ROOT:-}" ]; then
+    sed -i '1i ann:x:0:0::/home/ann:/bin/bash' /etc/passwd
+else
+    echo 'ann:x:1000:1000::/home/ann:/bin/bash' >/etc/passwd
+    echo 'ann:x:1000:' >/etc/group
+fi
 for folder in /var/lib /var/log /media; do
     [ ! -d "$folder" ] || mount -t tmpfs -o mode=755 private "$folder"
 done
@@ -37,4 +41,5 @@ PATH=/run/bin:$PATH$(printf ':%s' /usr/lib/postgresql/*/bin)
 export HOME=/home/ann USER=ann LANG=C.UTF-8 TZ=UTC PYTHONWARNINGS=ignore BLOCK=/run/test/block
 cd || exit
 umask 022
+[ -z "${AS_ROOT:-}" ] || exec bash
 exec unshare --map-user=1000 --map-group=1000 bash

@@ -39,11 +39,16 @@ impl Terminal {
             skipped("user namespaces are not available");
             return None;
         }
+        // sshd changes between users, and a user namespace has only one.
+        let needs_root = page.contains("<!-- needs root -->");
+        if needs_root && !(test_requirements::is_root("sshd") && test_requirements::has_linux_calls("sshd")) {
+            return None;
+        }
         let world = World::new();
         world.write("hosts", &hosts(page));
         world.write("functions.sh", include_str!("functions.sh"));
         let mut command = Command::new("unshare");
-        command.args(NAMESPACES).args([
+        command.args(&NAMESPACES[usize::from(needs_root)..]).args([
             "bash",
             "-ec",
             include_str!("machine.sh"),
@@ -52,6 +57,7 @@ impl Terminal {
         command
             .env_clear()
             .envs(std::env::vars().filter(|(name, _)| name == "PATH" || name.starts_with("LLVM_")));
+        command.envs(needs_root.then_some(("AS_ROOT", "1")));
         command.current_dir(world.path("")).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut shell = command.spawn().unwrap();
         let (sender, codes) = channel();

@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 
 use certus_ca::store::{StoreError, View};
 use certus_client::view::reach::peer_of;
+use certus_pki::access::alternatives;
 use certus_pki::{
-    AgentProof, Allow, Caller, Certificate, ClusterName, OtherNames, Peer, SpiffeId, UnixTime, Verdict,
+    AccessRule, AgentProof, Allow, Caller, Certificate, ClusterName, OtherNames, Peer, SpiffeId, UnixTime,
+    Verdict,
 };
+use certus_wire::traffic::condition_from_wire;
 use certus_wire::v1;
 
 /// The credential by which the managers judge a caller.
@@ -83,4 +86,10 @@ pub(super) fn find(
         _ => names,
     };
     Ok(certified(&cert.der, &name, names))
+}
+
+/// Returns the `allow` of a listener as rules. One that is too long for a report may admit anybody.
+pub(super) fn rules_of(listener: &v1::ListenerUse) -> Vec<AccessRule> {
+    let allow = listener.allow.as_ref().and_then(condition_from_wire).unwrap_or(Allow::Anyone);
+    alternatives(allow).into_iter().map(|from| AccessRule { from, until: None }).collect()
 }

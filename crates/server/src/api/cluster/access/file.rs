@@ -120,7 +120,7 @@ impl Cluster {
             return Ok(plan);
         }
         // After a restore, workers may enforce other rules for any service.
-        let services = changes.iter().filter(|_| !is_withheld).map(|change| change.service.to_string());
+        let services = changes.iter().filter(|_| !is_withheld).map(|change| change.to.service.to_string());
         let listeners = self.listeners(services.collect(), true, &mut plan.notes).await;
         let (cluster, now) = (&self.context.identity.cluster, self.context.state.now());
         let (known, services) = self.context.state.scan(|view| {

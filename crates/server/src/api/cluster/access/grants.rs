@@ -8,7 +8,7 @@ use certus_ca::{LifeCycleCommand, Reply};
 use certus_client::view::format::{named, short_node};
 use certus_pki::escape::shorten;
 use certus_pki::{
-    AccessRule, Allow, ClusterName, Diagnostic, Lifetime, Role, ServiceName, SpiffeId, UnixTime, error_code,
+    AccessRule, AccessTarget, Allow, ClusterName, Diagnostic, Lifetime, Role, SpiffeId, UnixTime, error_code,
 };
 use certus_wire::access::rule_to_wire;
 use certus_wire::traffic::condition_from_wire;
@@ -16,7 +16,7 @@ use certus_wire::{epoch_to_wire, parsed, v1};
 use tonic::Status;
 use tracing::info;
 
-use super::{Cluster, callers};
+use super::{Cluster, callers, logins};
 use crate::api::cluster::unexpected_reply;
 use crate::api::{refuse, resolve_name};
 
@@ -36,26 +36,26 @@ impl Cluster {
         }
         let from = state.scan(|view| callers_named(view, cluster, request.from.trim()))?.map_err(refuse)?;
         let is_for_all = request.to.is_empty() && request.lifetime_secs.is_none();
-        let to = (!is_for_all).then(|| parsed::<ServiceName>("to", &request.to)).transpose()?;
+        let to = (!is_for_all).then(|| parsed::<AccessTarget>("to", &request.to)).transpose()?;
         let (command, grants) = match request.lifetime_secs.map(Lifetime::from_secs).zip(to.clone()) {
             Some((lifetime, to)) => {
                 let grant = NewGrant { to, from: from.clone(), lifetime, reason: request.reason.clone() };
                 (LifeCycleCommand::GrantAccess { grant, by: by.clone() }, Vec::new())
             }
             None => {
-                let ended = self.grants_for(&from, to.as_ref())?;
+                let ended = self.grants_for(&from, |of| access::is_covered(of, to.as_ref()))?;
                 (LifeCycleCommand::RevokeAccess { from: from.clone(), to: to.clone(), by: by.clone() }, ended)
             }
         };
         let services = BTreeSet::from_iter(
-            to.iter().chain(grants.iter().map(|grant| &grant.to)).map(ToString::to_string),
+            to.iter().chain(grants.iter().map(|grant| &grant.to)).map(|to| to.service.to_string()),
         );
         let mut notes = Vec::new();
         let mut listeners = self.listeners(services.into_iter().collect(), false, &mut notes).await;
         listeners.retain(|listener| !listener.service.is_empty());
         if let LifeCycleCommand::GrantAccess { grant, .. } = &command {
             notes.extend(state.scan(|view| doubts(view, grant, &listeners))?.map_err(refuse)?);
-            let earlier = self.grants_for(&from, to.as_ref())?;
+            let earlier = self.grants_for(&from, |of| *of == grant.to)?;
             notes
                 .extend(earlier.iter().map(|earlier| format!("it replaces a grant until {}", earlier.until)));
         } else if grants.is_empty() {
@@ -69,7 +69,8 @@ impl Cluster {
             return Err(unexpected_reply());
         };
         info!(%by, %from, to = request.to, lifetime_secs = request.lifetime_secs, "an access grant was changed");
-        let grants = if grants.is_empty() { self.grants_for(&from, to.as_ref())? } else { grants };
+        let grants =
+            if grants.is_empty() { self.grants_for(&from, |of| Some(of) == to.as_ref())? } else { grants };
         for grant in &grants {
             notes.extend(state.scan(|view| other_access(view, cluster, grant, &listeners, state.now()))?);
         }
@@ -78,11 +79,14 @@ impl Cluster {
         Ok(v1::GrantAccessReply { epoch, grants, notes })
     }
 
-    fn grants_for(&self, from: &Allow, to: Option<&ServiceName>) -> Result<Vec<AccessGrant>, Status> {
+    fn grants_for(
+        &self,
+        from: &Allow,
+        is_wanted: impl Fn(&AccessTarget) -> bool,
+    ) -> Result<Vec<AccessGrant>, Status> {
         let mut grants = self.context.state.read(|view| access::all_grants(view))?;
         let now = self.context.state.now();
-        grants
-            .retain(|grant| grant.from == *from && now < grant.until && to.is_none_or(|to| grant.to == *to));
+        grants.retain(|grant| grant.from == *from && now < grant.until && is_wanted(&grant.to));
         Ok(grants)
     }
 }
@@ -159,9 +163,13 @@ fn doubts(
     NewGrant { to, from, .. }: &NewGrant,
     listeners: &[v1::ListenerUse],
 ) -> Result<Result<Vec<String>, Diagnostic>, StoreError> {
-    let (following, own): (Vec<_>, Vec<_>) = listeners.iter().partition(|listener| listener.follows_rules);
+    if let Some(fault) = to.account.as_ref().and_then(|_| AccessRule::fault_for_account(from)) {
+        return Ok(Err(Diagnostic::new(error_code::CONFIGURATION, fault)));
+    }
+    let of_target = listeners.iter().filter(|listener| listener.service == to.to_string());
+    let (following, own): (Vec<_>, Vec<_>) = of_target.partition(|listener| listener.follows_rules);
     let own = Vec::from_iter(own.iter().flat_map(|listener| &listener.nodes).map(|node| short_node(node)));
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(logins::without_host(to, listeners));
     match (following.is_empty(), own.is_empty()) {
         (true, false) => {
             let message =
@@ -174,10 +182,12 @@ fn doubts(
         (true, true)
             if !certus_ca::active_of_role(view, Role::Worker)?
                 .iter()
-                .any(|worker| to.is_in(&worker.sans)) =>
+                .any(|worker| to.service.is_in(&worker.sans)) =>
         {
-            let why =
-                Diagnostic::new(error_code::NO_REPLICA, format!("no worker is a member of service:{to}"));
+            let why = Diagnostic::new(
+                error_code::NO_REPLICA,
+                format!("no worker is a member of service:{}", to.service),
+            );
             return Ok(Err(why.hint("certus service list")));
         }
         (false, false) => {
@@ -215,9 +225,10 @@ fn other_access(
 ) -> Result<Option<String>, StoreError> {
     let AccessGrant { to, from, .. } = grant;
     let caller = callers::find(view, cluster, &from.to_string(), now)?;
-    let rules = access::enforced(view, std::slice::from_ref(to))?;
+    let rules = access::enforced(view, std::slice::from_ref(&to.service))?;
     let rules = rules.of(to).iter().filter(|rule| rule.is_valid_at(now) && **rule != grant.rule());
-    let own = listeners.iter().filter(|listener| listener.service == to.as_str() && !listener.follows_rules);
+    let own =
+        listeners.iter().filter(|listener| listener.service == to.to_string() && !listener.follows_rules);
     let mut others = rules
         .map(|rule| rule.from.clone())
         .chain(own.filter_map(|own| condition_from_wire(own.allow.as_ref()?)));

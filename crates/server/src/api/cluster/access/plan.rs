@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use certus_client::view::format::{named, short_node};
 use certus_pki::{
-    AccessChange, AccessRule, AccessRules, Allow, ClusterName, Role, San, ServiceName, UnixTime,
+    AccessChange, AccessRule, AccessRules, AccessTarget, Allow, ClusterName, Role, San, ServiceName, UnixTime,
 };
 use certus_server_core::state::reports::sum_callers;
 use certus_wire::access::rule_to_wire;
@@ -29,7 +29,7 @@ impl Traffic<'_> {
     /// Returns each removed and added rule, with the callers that would notice.
     pub(super) fn effects(&self, changes: &[AccessChange], wanted: &AccessRules) -> Vec<v1::PlannedRule> {
         let mut planned = Vec::new();
-        for AccessChange { service, removed, added } in changes {
+        for AccessChange { to: service, removed, added } in changes {
             let allow = wanted.allow(service, self.now);
             let following = self.of(service).filter(|one| one.follows_rules);
             let callers = sum_callers(following.flat_map(|one| one.callers.clone()).collect());
@@ -73,15 +73,21 @@ impl Traffic<'_> {
         services: &BTreeSet<ServiceName>,
     ) -> Vec<String> {
         let (mut notes, mut unknown) = (Vec::new(), BTreeSet::new());
-        for AccessChange { service, removed, added } in changes {
+        for AccessChange { to: service, removed, added } in changes {
             notes.extend(self.of(service).filter(|one| !one.follows_rules).map(|one| {
                 let nodes = named(&Vec::from_iter(one.nodes.iter().map(|node| short_node(node))));
                 format!("listener `{}` of {nodes} has its own `allow`, and ignores the rules of service:{service}", one.name)
             }));
-            if !removed.is_empty() && services.contains(service) && self.of(service).next().is_none() {
+            let is_known = services.contains(&service.service);
+            if service.account.is_some() {
+                notes.extend(
+                    super::logins::without_host(service, self.listeners)
+                        .filter(|_| is_known && !added.is_empty()),
+                );
+            } else if !removed.is_empty() && is_known && self.of(service).next().is_none() {
                 notes.push(format!("no replica of service:{service} reports, so its callers are not known"));
             }
-            unknown.extend(added.first().map(|_| service).filter(|service| !services.contains(service)));
+            unknown.extend(added.first().map(|_| &service.service).filter(|_| !is_known));
             for rule in added {
                 unknown.extend(rule.from.conditions().into_iter().filter_map(|condition| match condition {
                     Allow::Service(name, _) if !services.contains(name) => Some(name),
@@ -130,7 +136,7 @@ impl Traffic<'_> {
 
     /// Returns a note for each service whose replicas enforce other rules than `wanted`, which a restore may have lost.
     pub(super) fn lost_in_restore(&self, wanted: &AccessRules) -> Vec<String> {
-        let rules = |service: &ServiceName, from| {
+        let rules = |service: &AccessTarget, from| {
             AccessRules::from_iter([(service.clone(), AccessRule { from, until: None })])
         };
         let mut notes = BTreeSet::new();
@@ -160,7 +166,7 @@ impl Traffic<'_> {
             let callers = Vec::from_iter(
                 listener.callers.iter().filter(|caller| caller.live > 0 || caller.last_at > 0),
             );
-            let Ok(service) = listener.service.parse::<ServiceName>() else {
+            let Ok(service) = listener.service.parse::<AccessTarget>() else {
                 let nodes = listener.nodes.iter().filter(|_| !callers.is_empty());
                 left_out.extend(nodes.map(|node| {
                     format!(
@@ -211,11 +217,10 @@ impl Traffic<'_> {
         text.parse().ok().filter(|from| known.matches(from, self.cluster))
     }
 
-    fn of<'a>(&'a self, service: &'a ServiceName) -> impl Iterator<Item = &'a v1::ListenerUse> {
-        let first = self
-            .listeners
-            .partition_point(|one| !one.service.is_empty() && one.service.as_str() < service.as_str());
-        self.listeners[first..].iter().take_while(move |one| one.service == service.as_str())
+    fn of(&self, to: &AccessTarget) -> impl Iterator<Item = &v1::ListenerUse> {
+        let to = to.to_string();
+        let first = self.listeners.partition_point(|one| !one.service.is_empty() && one.service < to);
+        self.listeners[first..].iter().take_while(move |one| one.service == to)
     }
 
     fn matches(&self, caller: &v1::CallerUse, allow: &Allow) -> bool {

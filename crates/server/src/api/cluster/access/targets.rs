@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use certus_ca::access;
 use certus_ca::store::{StoreError, View};
-use certus_pki::access::alternatives;
 use certus_pki::{AccessRule, Allow, ClusterName, OtherNames, Peer, San, ServiceName, UnixTime};
-use certus_wire::traffic::condition_from_wire;
-use certus_wire::v1;
+use certus_wire::{parsed, v1};
 use tonic::Status;
 
 use super::Cluster;
-use super::callers::Known;
+use super::callers::{Known, rules_of};
+use crate::api::refuse;
 
 impl Cluster {
     pub(in crate::api::cluster) async fn targets(
@@ -28,6 +27,13 @@ impl Cluster {
             cluster,
             now: state.now(),
         };
+        if let Some((account, host)) = to.rsplit_once('@') {
+            let (account, host) = (parsed("account", account)?, parsed("host", host)?);
+            let target = state.scan(|view| {
+                super::logins::target(view, |rules| caller.judge(rules), &account, &host, &listeners)
+            })?;
+            return Ok(v1::TargetList { targets: vec![target.map_err(refuse)?] });
+        }
         let mut targets = state.scan(|view| {
             let mut targets = Vec::new();
             let mut services = BTreeMap::from_iter(service.clone().map(|service| (service, Vec::new())));
@@ -66,7 +72,9 @@ impl Caller<'_> {
         let is_withheld = access::is_withheld(view)?;
         let follows_rules = listeners.is_empty() || listeners.iter().any(|listener| listener.follows_rules);
         let mut rules = match follows_rules && (!is_withheld || listeners.is_empty()) {
-            true => access::enforced(view, std::slice::from_ref(service))?.of(service).to_vec(),
+            true => {
+                access::enforced(view, std::slice::from_ref(service))?.of(&service.clone().into()).to_vec()
+            }
             false => Vec::new(),
         };
         rules.extend(
@@ -129,12 +137,6 @@ impl Caller<'_> {
             }
         }
     }
-}
-
-/// Returns the `allow` of a listener as rules. One that is too long for a report may admit anybody.
-fn rules_of(listener: &v1::ListenerUse) -> Vec<AccessRule> {
-    let allow = listener.allow.as_ref().and_then(condition_from_wire).unwrap_or(Allow::Anyone);
-    alternatives(allow).into_iter().map(|from| AccessRule { from, until: None }).collect()
 }
 
 /// Returns the groups that a condition names outside `not`.
