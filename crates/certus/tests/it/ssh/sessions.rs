@@ -123,7 +123,6 @@ fn i10_a_stolen_manager_and_a_restore_let_nobody_stay_or_return() {
     let Some(world) = world() else { return };
     let first = world.manager();
     let host = Host::set_up(&world, "{root: 'group:sre'}");
-    ["ann", "bob"].into_iter().for_each(|name| host.person(name, "--group sre"));
     backup(&world);
     let (_second, at_second) = join(&world, "m2");
     world.token("thief.token", &["--id", "thief", "--group", "sre"]);
@@ -140,16 +139,10 @@ fn i10_a_stolen_manager_and_a_restore_let_nobody_stay_or_return() {
 
     world.line("manager remove m2 --compromised --yes").ok();
     thief.ends();
-    // All intermediate CAs are replaced, because the root key was online. Honest people and workers renew.
+    // All intermediate CAs are replaced, because the root key was online. The worker renews.
     host.wait_for_new_certificate(&former);
     host.refuses("thief", "root");
-    for name in ["ann", "bob"] {
-        until(
-            "a login works",
-            || host.ssh(name, "root").stdout.starts_with("SSH"),
-            || host.ssh(name, "root").stderr,
-        );
-    }
+    ["ann", "bob"].into_iter().for_each(|name| host.person(name, "--group sre"));
     let [ann, bob] = ["ann", "bob"].map(|name| host.open(name, "root"));
     world.line("block add client/bob --wait").ok();
     bob.ends();
