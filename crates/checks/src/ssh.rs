@@ -1,7 +1,7 @@
 //! The checks of a host's sshd, for `certus ssh setup` and `certus doctor`.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use certus_client::files::admin_socket;
 use certus_node::admin;
@@ -11,7 +11,7 @@ use certus_os::{child, system};
 use certus_pki::{Diagnostic, Explain, ServiceName, error_code};
 use certus_runtime::clock::system_clock;
 use certus_ssh::session::ROUTE;
-use certus_ssh::{Kind, Settings, SshCertificate, Sshd};
+use certus_ssh::{Kind, Settings, SshCertificate, Sshd, directives};
 
 fn fault(message: impl Into<String>) -> Diagnostic {
     Diagnostic::new(error_code::SSH_SETUP, message)
@@ -27,6 +27,36 @@ pub fn check_no_other_command(settings: &Settings) -> Result<(), Diagnostic> {
     Err(fault("sshd has another AuthorizedKeysCommand, and uses only one")
         .fact("it has", other.trim())
         .hint("remove that one if nobody depends on it. For both, see `certus explain CT-3342`"))
+}
+
+/// Refuses a host certificate that would take the place of another CA's.
+///
+/// ssh asks for one on an RSA key last, unless it has the lines of `certus ssh config`. So that key can serve beside others.
+pub fn check_other_certificates(sshd: &Sshd, settings: &Settings) -> Result<(), Diagnostic> {
+    let is_rsa = |path: &Path| std::fs::read(path).is_ok_and(|line| line.starts_with(b"ssh-rsa-cert-"));
+    let own = sshd.certificate();
+    let mut others = settings.all("hostcertificate").map(Path::new).filter(|other| *other != own);
+    let Some(other) = others.find(|other| is_rsa(other) || !is_rsa(&own)) else { return Ok(()) };
+    let rsa_key = sshd.0.with_file_name("ssh_host_rsa_key.pub");
+    let both = match is_rsa(other) {
+        true => "have that CA certify another key than the RSA key".to_owned(),
+        false => format!("set `ssh.host_key: {}`, and reload the worker", rsa_key.display()),
+    };
+    Err(fault("sshd has the host certificate of another CA, and shows a client only one")
+        .fact("it has", other.display())
+        .hint(format!("to serve the clients of both, {both}. Or remove that `HostCertificate` line")))
+}
+
+/// Returns the files with an `AuthorizedKeysCommand` that `sshd -T` does not show: in a `Match` block, or after that of Certus.
+fn files_with_commands(sshd: &Sshd) -> impl Iterator<Item = PathBuf> {
+    let own = sshd.drop_in();
+    let included = own.parent().and_then(|dir| dir.read_dir().ok()).into_iter().flatten().flatten();
+    let included =
+        included.map(|entry| entry.path()).filter(|path| path.extension() == Some("conf".as_ref()));
+    included.filter(move |path| *path != own).chain([sshd.0.clone()]).filter(|path| {
+        let text = std::fs::read_to_string(path).unwrap_or_default();
+        directives(&text).any(|(keyword, value)| keyword == "authorizedkeyscommand" && value != "none")
+    })
 }
 
 /// Checks that sshd would run `program`, and that this can guard a session.
@@ -115,6 +145,10 @@ pub fn warnings(
         fault(format!("this host has no account {account}"))
             .hint(format!("Certus creates none: useradd --create-home {account}"))
     }));
-    warnings.extend(settings.obstacles(&accounts, &spec.host_key, &spec.sshd.certificate()));
+    warnings.extend(settings.obstacles(&accounts, &spec.host_key));
+    warnings.extend(files_with_commands(&spec.sshd).map(|file| {
+        fault(format!("{} has another AuthorizedKeysCommand, and sshd uses only one for a login", file.display()))
+            .hint("one in a `Match` block keeps Certus out there, and any other is ignored. For both, see `certus explain CT-3342`")
+    }));
     warnings
 }

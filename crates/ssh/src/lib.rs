@@ -10,5 +10,5 @@ mod sshd;
 
 pub use certificate::{Kind, PRINCIPAL, SshCertificate, TEXT_BYTES_MAX};
 pub use key::{FormatError, SshKey};
-pub use settings::Settings;
+pub use settings::{Settings, directives};
 pub use sshd::{ALL_ACCOUNTS, Sshd};

@@ -4,6 +4,13 @@ use std::path::Path;
 
 use certus_pki::{AccountName, Diagnostic, error_code};
 
+/// Returns the lines of a configuration file: each keyword in lower case, and its arguments.
+pub fn directives(text: &str) -> impl Iterator<Item = (String, &str)> {
+    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+    let pairs = lines.filter_map(|line| line.split_once([' ', '\t', '=']));
+    pairs.map(|(keyword, value)| (keyword.to_lowercase(), value.trim_start_matches([' ', '\t', '='])))
+}
+
 /// The output of `sshd -T`, which leaves out `Match` blocks, or of `ssh -G`.
 #[derive(Debug)]
 pub struct Settings(pub String);
@@ -30,13 +37,9 @@ impl Settings {
         self.get("authorizedkeyscommand").filter(|_| self.own_command().is_none())
     }
 
-    /// Returns the settings by which logins to `accounts`, or the `certificate` of the public `host_key`, would not work.
-    pub fn obstacles(
-        &self,
-        accounts: &[&AccountName],
-        host_key: &Path,
-        certificate: &Path,
-    ) -> Vec<Diagnostic> {
+    /// Returns the settings by which logins to `accounts`, or the certificate of the public `host_key`, would not work.
+    pub fn obstacles(&self, accounts: &[&AccountName], host_key: &Path) -> Vec<Diagnostic> {
+        let lacks = |key: &str, algorithm: &str| self.get(key).is_some_and(|list| !list.contains(algorithm));
         let has_root = accounts.iter().any(|account| account.as_str() == "root");
         let is_used = |private: &str| Path::new(&format!("{private}.pub")) == host_key;
         let is_shut_out = |account: &&&AccountName| {
@@ -54,11 +57,19 @@ impl Settings {
             }),
             (!self.all("hostkey").any(is_used)).then(|| {
                 let message = format!("sshd does not use the key of {}", host_key.display());
-                (message, "set `ssh.host_key` to the .pub file of a `HostKey`")
+                (message, "add a `HostKey` line for it, or set `ssh.host_key` to the .pub file of another")
             }),
-            self.all("hostcertificate").find(|other| Path::new(other) != certificate).map(|other| {
-                let message = format!("sshd has another host certificate, {other}, and presents only one to a client");
-                (message, "clients of that SSH CA may be asked about the host key; give them `certus ssh config` first")
+            lacks("pubkeyacceptedalgorithms", "ecdsa-sha2-nistp256-cert-").then(|| {
+                let hint = "add ecdsa-sha2-nistp256-cert-v01@openssh.com to `PubkeyAcceptedAlgorithms`";
+                ("sshd does not accept people's certificates".to_owned(), hint)
+            }),
+            lacks("casignaturealgorithms", "ecdsa-sha2-nistp256").then(|| {
+                let hint = "add ecdsa-sha2-nistp256 to `CASignatureAlgorithms`";
+                ("sshd does not accept the signature of people's certificates".to_owned(), hint)
+            }),
+            lacks("hostkeyalgorithms", "-cert-").then(|| {
+                let hint = "add the type of its certificate to `HostKeyAlgorithms`, such as ssh-ed25519-cert-v01@openssh.com";
+                ("sshd shows no host certificate".to_owned(), hint)
             }),
         ];
         let explain = |(message, hint)| Diagnostic::new(error_code::SSH_SETUP, message).hint(hint);
@@ -74,22 +85,28 @@ mod tests {
     fn each_setting_that_keeps_a_listed_account_out_is_named() {
         let accounts = ["root", "deploy"].map(|name| name.parse().unwrap());
         for (lines, expected) in [
-            ("permitrootlogin without-password\nhostcertificate /cert", ""),
+            ("permitrootlogin without-password", ""),
             ("pubkeyauthentication no", "accepts no key"),
             ("permitrootlogin no", "the account root"),
             ("allowusers root\nallowusers ann", "the account deploy"),
             ("allowusers root\nallowusers dep*", ""),
             ("denyusers deploy", "the account deploy"),
-            ("hostcertificate /other", "/other"),
+            ("pubkeyacceptedalgorithms ssh-ed25519,ecdsa-sha2-nistp256", "accept people's certificates"),
+            ("pubkeyacceptedalgorithms ssh-ed25519,ecdsa-sha2-nistp256-cert-v01@openssh.com", ""),
+            ("casignaturealgorithms ssh-ed25519,rsa-sha2-512", "the signature"),
+            ("hostkeyalgorithms ssh-ed25519,rsa-sha2-512", "no host certificate"),
         ] {
             let settings = Settings(format!("hostkey /rsa\nhostkey /key\n{lines}\n"));
-            let found = settings.obstacles(&accounts.each_ref(), Path::new("/key.pub"), Path::new("/cert"));
+            let found = settings.obstacles(&accounts.each_ref(), Path::new("/key.pub"));
             assert_eq!(found.len(), usize::from(!expected.is_empty()), "{lines}: {found:?}");
             assert!(found.iter().all(|why| why.message.contains(expected)), "{lines}: {found:?}");
         }
-        assert_eq!(
-            Settings("hostkey /rsa".into()).obstacles(&[], Path::new("/key.pub"), Path::new("")).len(),
-            1
-        );
+        assert_eq!(Settings("hostkey /rsa".into()).obstacles(&[], Path::new("/key.pub")).len(), 1);
+    }
+
+    #[test]
+    fn directives_are_read_as_people_write_them() {
+        let found = Vec::from_iter(directives("# Include a\r\n  INCLUDE\tb c\r\n\nMatch = User d\n"));
+        assert_eq!(found, [("include".to_owned(), "b c"), ("match".to_owned(), "User d")]);
     }
 }

@@ -7,7 +7,9 @@ use certus_pki::{Diagnostic, error_code};
 use certus_ssh::Sshd;
 
 use super::{Check, Finding, Targets, failure, warning};
-use crate::ssh::{check_no_other_command, check_program, check_worker, host_certificate, warnings};
+use crate::ssh::{
+    check_no_other_command, check_other_certificates, check_program, check_worker, host_certificate, warnings,
+};
 
 pub(super) async fn check(targets: &Targets) -> Check {
     let spec = targets.config.as_ref().and_then(|config| config.ssh.as_ref());
@@ -18,7 +20,14 @@ pub(super) async fn check(targets: &Targets) -> Check {
     if certus_os::system::user_id() != 0 {
         return Check::skipped("ssh", "only root can check sshd");
     }
-    let findings = findings(&sshd, spec).await.unwrap_or_else(|why| vec![failure(why)]);
+    let mut findings = findings(&sshd, spec).await.unwrap_or_else(|why| vec![failure(why)]);
+    findings.extend((spec.is_none() && targets.config.is_some()).then(|| {
+        let why = Diagnostic::new(
+            error_code::SSH_SETUP,
+            "the configuration has no section `ssh`, so nobody logs in by Certus",
+        );
+        warning(why.hint("add it again, or run `certus ssh setup --undo`"))
+    }));
     Check::of("ssh", format!("the sshd of {}", sshd.0.display()), findings)
 }
 
@@ -32,6 +41,7 @@ async fn findings(sshd: &Sshd, spec: Option<&SshSpec>) -> Result<Vec<Finding>, D
     };
     check_program(Path::new(program))?;
     check_worker(Path::new(data_dir)).await?;
+    check_other_certificates(sshd, &settings)?;
     let mut doubts = warnings(spec, &settings, &host_certificate(sshd)?);
     doubts.extend(Sshd::running(&settings).is_none().then(|| {
         Diagnostic::new(error_code::SSH_SETUP, "sshd does not run, or has no PidFile")

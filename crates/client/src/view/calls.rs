@@ -123,7 +123,7 @@ impl Pages {
         // A mistyped name must not look as if nobody had called.
         self.notes.extend(match (&*request.service, &*request.node, &*request.caller) {
             (service, "", _) if !service.is_empty() && !self.has_listener => Some(format!(
-                "no service `{service}` had a listener in this period; for a worker, write worker/{service}"
+                "no service `{service}` had a listener in this period; for a worker, write worker/{service}. SSH logins are listed by worker"
             )),
             (_, node, _) if !node.is_empty() && !self.has_listener => {
                 Some(format!("no worker `{node}` had a listener in this period"))

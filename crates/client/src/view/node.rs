@@ -2,7 +2,7 @@
 
 use certus_pki::{Diagnostic, Lifetime, TokenId, UnixTime};
 use certus_wire::status::explanation_from_wire;
-use certus_wire::traffic::condition_from_wire;
+use certus_wire::traffic::{SSH, condition_from_wire, ssh_service_of};
 use certus_wire::v1;
 
 use super::blocks::target_arguments;
@@ -195,6 +195,13 @@ pub fn endpoint_text(endpoint: &v1::Endpoint, cluster: &str) -> String {
     let v1::Endpoint { name, transport, address, .. } = endpoint;
     match endpoint.dialed {
         true => format!("{name} ({transport}) dials {} at {address}", label(&endpoint.peer, cluster)),
+        false if name == SSH && transport == SSH => {
+            format!(
+                "{name} follows the cluster's rules for service:{}",
+                ssh_service_of(endpoint).unwrap_or_default()
+            )
+        }
+        false if transport == SSH => format!("{name} allows {}", allow_text(endpoint)),
         false => format!("{name} ({transport}) at {address} allows {}", allow_text(endpoint)),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::sync::atomic::Ordering;
 
-use certus_pki::{AccessTarget, AccountName, Allow, Diagnostic, Explain, Sha256, UnixTime};
+use certus_pki::{AccessTarget, AccountName, Allow, Diagnostic, Explain, Sha256, UnixTime, error_code};
 use certus_runtime::metrics::Side;
 use certus_runtime::report::audit::ConnectionDetails;
 use certus_tls::{Action, Admission, Lifecycle, Server, ServerOptions};
@@ -123,6 +123,12 @@ impl SshLogins {
 
     /// Records a refusal, and returns its reason. `peer` is empty unless a trusted CA has certified it.
     pub fn refuse(&self, pid: u32, account: &AccountName, peer: &str, why: Diagnostic) -> Diagnostic {
+        let why = match why.code == error_code::NOT_ALLOWED {
+            true => why.hint(format!(
+                "add the person to `ssh.users.{account}`; with `users: cluster`, add a rule or a grant with `as`"
+            )),
+            false => why,
+        };
         self.0.report_failure(
             ConnectionDetails { peer, ..details(&name_of(account), &remote(pid)) },
             why.clone(),

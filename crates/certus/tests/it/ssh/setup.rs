@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::host::{Host, world};
+use crate::support::harness::until;
 
 #[test]
 fn setup_locks_nobody_out_and_can_be_undone() {
@@ -55,6 +56,10 @@ fn setup_locks_nobody_out_and_can_be_undone() {
     host.admits("old", "root");
     assert_eq!(doctor()["findings"].as_array().unwrap().len(), 1, "{}", doctor());
 
+    world.write("etc/sshd_config.d/late.conf", "AuthorizedKeysCommand /bin/true");
+    assert!(doctor().to_string().contains("late.conf has another AuthorizedKeysCommand"), "{}", doctor());
+    fs::remove_file(world.path("etc/sshd_config.d/late.conf")).unwrap();
+
     let mut host = host;
     host.worker = None;
     host.admits("old", "root");
@@ -63,4 +68,34 @@ fn setup_locks_nobody_out_and_can_be_undone() {
     assert!(!drop_in.exists());
     host.admits("old", "root");
     session.is_open();
+}
+
+#[test]
+fn the_clients_of_another_ssh_ca_go_on_working() {
+    let Some(world) = world() else { return };
+    let _manager = world.manager();
+    let host = Host::new(&world, "{root: any}");
+    host.person("ann", "");
+    world
+        .shell(
+            r#"set -e; mkdir etc/sshd_config.d
+            for key in ca old etc/ssh_host_ecdsa_key; do ssh-keygen -qN '' -t ecdsa -f $key; done
+            ssh-keygen -qN '' -t rsa -f etc/ssh_host_rsa_key
+            ssh-keygen -qs ca -I old -n root old.pub
+            ssh-keygen -qs ca -I host -hn localhost etc/ssh_host_ecdsa_key.pub
+            echo "@cert-authority * $(cat ca.pub)" > known_hosts
+            printf "%s $PWD/%s\n" TrustedUserCAKeys ca.pub HostKey etc/ssh_host_ecdsa_key HostKey etc/ssh_host_rsa_key \
+                HostCertificate etc/ssh_host_ecdsa_key-cert.pub > etc/sshd_config.d/other.conf"#,
+        )
+        .ok();
+    world.write("old.conf", &(host.client_options() + "IdentityFile old\n"));
+    let said = host.setup("").failed(1, "CT-3342");
+    let setting = said.stderr.split('`').nth(1).unwrap().strip_prefix("ssh.").unwrap();
+
+    host.configure(&format!("{{root: any}}, {setting}"));
+    world.line("node reload --data-dir db-1").ok();
+    until("the RSA key is certified", || host.certificate().starts_with("ssh-rsa"), || host.logs());
+    host.setup("").ok();
+    host.admits("old", "root");
+    host.admits("ann", "root");
 }

@@ -28,7 +28,9 @@ pub(super) fn run(context: &Context, patterns: &[String]) -> Result<Exit, Diagno
     let mut lines = vec![
         // The file may lack its last line end.
         String::new(),
-        "# Certus: your login, and the verification of hosts".to_owned(),
+        // `Match final` would work anywhere, but makes her other `Host` blocks apply to aliases too.
+        "# Certus: your login, and the verification of hosts. Add new Host blocks above these lines."
+            .to_owned(),
         format!("Match host {hosts} exec \"{certus} prepare\""),
         format!("    CertificateFile \"{}\"", certificate?),
         format!("    IdentityFile \"{}\"", key?),
@@ -40,6 +42,8 @@ pub(super) fn run(context: &Context, patterns: &[String]) -> Result<Exit, Diagno
     lines.extend([
         format!("Match host {hosts}"),
         format!("    KnownHostsCommand {certus} known-host %I %H %K"),
+        // A host that also serves another SSH CA has the certificate of Certus on its RSA key.
+        "    HostKeyAlgorithms ^rsa-sha2-512-cert-v01@openssh.com".to_owned(),
     ]);
     let report = Report { config: lines.join("\n") };
     context.terminal.report_document(&report, || report.config.clone());

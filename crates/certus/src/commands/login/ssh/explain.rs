@@ -54,7 +54,10 @@ pub(super) async fn run(
     if own.is_none() || settings.all("certificatefile").all(|file| std::fs::canonicalize(file).ok() != own) {
         let why =
             Diagnostic::new(error_code::SSH_SETUP, format!("your ssh does not use this login for {name}"));
-        return Err(why.hint(format!("{} {name} >> ~/.ssh/config", context.next_command("ssh config"))));
+        let config = context.next_command("ssh config");
+        return Err(why.hint(format!(
+            "in ~/.ssh/config, an alias must stand above the lines of Certus. If none of these match the host, run: {config} {name} >> ~/.ssh/config"
+        )));
     }
     let report = Report {
         account: account.to_string(),
@@ -65,9 +68,11 @@ pub(super) async fn run(
     context.terminal.report(&report, || {
         let by = if target.group.is_empty() { "your id" } else { &target.group };
         let until = report.until.as_ref().map(|until| format!(", until {until}")).unwrap_or_default();
+        let jump = settings.get("proxyjump").map(|jump| format!("ssh goes through {jump} first, which was not checked\n"));
         format!(
-            "you may log in to {host} as {account}, by {by}{until}\n\
-             if sshd still refuses you, an admin can check the host: sudo certus ssh setup --dry-run"
+            "you may log in to {host} as {account}, by {by}{until}\n{}\
+             if sshd still refuses you, an admin can check the host: id {account}; sudo certus ssh setup --dry-run",
+            jump.unwrap_or_default()
         )
     });
     Ok(Exit::Done)

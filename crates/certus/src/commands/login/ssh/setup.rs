@@ -4,7 +4,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use certus_checks::ssh::{
-    check_no_other_command, check_program, check_worker, host_certificate, host_names, warnings,
+    check_no_other_command, check_other_certificates, check_program, check_worker, host_certificate,
+    host_names, warnings,
 };
 use certus_cli::args::SshSetup;
 use certus_cli::context::Context;
@@ -15,7 +16,7 @@ use certus_os::files::FileError;
 use certus_os::files::directory::Directory;
 use certus_os::files::replace::{PUBLIC_MODE, Replacement, remove_if_exists};
 use certus_pki::{Diagnostic, Explain, error_code};
-use certus_ssh::{Settings, SshCertificate, Sshd};
+use certus_ssh::{Settings, SshCertificate, Sshd, directives};
 use serde::Serialize;
 
 use crate::commands::node::deliver::plan::PlanSource;
@@ -57,6 +58,7 @@ pub(super) async fn run(context: &Context, args: &SshSetup) -> Result<Exit, Diag
         report.content = Some(drop_in(&sshd, &args.data_dir)?);
         check_worker(&args.data_dir).await?;
         let certificate = delivered(&spec).await?;
+        check_other_certificates(&sshd, &settings)?;
         report.names = host_names(&certificate);
         doubts = warnings(Some(&spec), &settings, &certificate);
     }
@@ -80,7 +82,8 @@ fn no_section(config: &Path) -> Diagnostic {
 fn drop_in(sshd: &Sshd, data_dir: &Path) -> Result<String, Diagnostic> {
     let config =
         std::fs::read_to_string(&sshd.0).map_err(|error| FileError::io("read", &sshd.0, error).explain())?;
-    if !config.lines().any(|line| !line.trim_start().starts_with('#') && line.contains("sshd_config.d")) {
+    let mut global = directives(&config).take_while(|(keyword, _)| keyword != "match");
+    if !global.any(|(keyword, value)| keyword == "include" && value.contains("sshd_config.d")) {
         return Err(not_included(sshd));
     }
     let program = std::env::current_exe().unwrap_or_default();

@@ -188,7 +188,7 @@ fn doubts(
                 error_code::NO_REPLICA,
                 format!("no worker is a member of service:{}", to.service),
             );
-            return Ok(Err(why.hint("certus service list")));
+            return Ok(Err(why.hint("name a service, not a worker: `certus service list` has them, and `certus node info ID` has those of a worker")));
         }
         (false, false) => {
             notes.push(format!("the replicas with their own `allow` ignore the grant: {}", named(&own)))

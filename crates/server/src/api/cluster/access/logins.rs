@@ -57,13 +57,17 @@ pub(super) fn target(
     Ok(Ok(v1::Target { to: followed.unwrap_or_else(|| id.to_string()), follows_rules, ..judge(&rules) }))
 }
 
-/// Returns a note if `to` is an account, and no connected worker follows its rules.
+/// Returns a note if `to` is an account whose rules no connected worker follows, or a service that has only accounts.
 pub(super) fn without_host(to: &AccessTarget, listeners: &[v1::ListenerUse]) -> Option<String> {
-    let all = AccessTarget::all_accounts(&to.service);
-    (to.account.is_some() && listeners.iter().all(|listener| listener.service != all)).then(|| {
-        format!(
-            "no connected member of service:{} has `ssh: {{users: cluster}}`, so nobody logs in by this yet",
-            to.service
-        )
-    })
+    let has = |service: String| listeners.iter().any(|listener| listener.service == service);
+    let service = &to.service;
+    match (&to.account, has(AccessTarget::all_accounts(service))) {
+        (Some(_), false) => Some(format!(
+            "no connected member of service:{service} has `ssh: {{users: cluster}}`, so nobody logs in by this yet"
+        )),
+        (None, true) if !has(service.to_string()) => Some(format!(
+            "service:{service} has no listener, and this opens no SSH account: name one with `as` in a rule, or --as in a grant"
+        )),
+        _ => None,
+    }
 }

@@ -79,12 +79,15 @@ impl Traffic<'_> {
                 format!("listener `{}` of {nodes} has its own `allow`, and ignores the rules of service:{service}", one.name)
             }));
             let is_known = services.contains(&service.service);
-            if service.account.is_some() {
-                notes.extend(
-                    super::logins::without_host(service, self.listeners)
-                        .filter(|_| is_known && !added.is_empty()),
-                );
-            } else if !removed.is_empty() && is_known && self.of(service).next().is_none() {
+            notes.extend(
+                super::logins::without_host(service, self.listeners)
+                    .filter(|_| is_known && !added.is_empty()),
+            );
+            if service.account.is_none()
+                && !removed.is_empty()
+                && is_known
+                && self.of(service).next().is_none()
+            {
                 notes.push(format!("no replica of service:{service} reports, so its callers are not known"));
             }
             unknown.extend(added.first().map(|_| &service.service).filter(|_| !is_known));
