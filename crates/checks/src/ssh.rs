@@ -29,22 +29,44 @@ pub fn check_no_other_command(settings: &Settings) -> Result<(), Diagnostic> {
         .hint("remove that one if nobody depends on it. For both, see `certus explain CT-3342`"))
 }
 
-/// Refuses a host certificate that would take the place of another CA's.
-///
-/// ssh asks for one on an RSA key last, unless it has the lines of `certus ssh config`. So that key can serve beside others.
-pub fn check_other_certificates(sshd: &Sshd, settings: &Settings) -> Result<(), Diagnostic> {
-    let is_rsa = |path: &Path| std::fs::read(path).is_ok_and(|line| line.starts_with(b"ssh-rsa-cert-"));
+/// The line by which ssh asks first for a certificate on an RSA key. Without it, ssh asks for that one last.
+pub const RSA_FIRST: &str = "HostKeyAlgorithms ^rsa-sha2-512-cert-v01@openssh.com";
+
+/// Returns the type in a file with a public key or a certificate.
+fn type_in(file: impl AsRef<Path>) -> String {
+    let line = std::fs::read_to_string(file).unwrap_or_default();
+    line.split(' ').next().unwrap_or_default().to_owned()
+}
+
+/// Refuses a host certificate that clients without Certus would get instead of what they know.
+pub fn check_other_clients(sshd: &Sshd, settings: &Settings) -> Result<(), Diagnostic> {
+    let is_rsa = |path: &Path| type_in(path).starts_with("ssh-rsa");
     let own = sshd.certificate();
-    let mut others = settings.all("hostcertificate").map(Path::new).filter(|other| *other != own);
-    let Some(other) = others.find(|other| is_rsa(other) || !is_rsa(&own)) else { return Ok(()) };
-    let rsa_key = sshd.0.with_file_name("ssh_host_rsa_key.pub");
-    let both = match is_rsa(other) {
-        true => "have that CA certify another key than the RSA key".to_owned(),
-        false => format!("set `ssh.host_key: {}`, and reload the worker", rsa_key.display()),
-    };
-    Err(fault("sshd has the host certificate of another CA, and shows a client only one")
-        .fact("it has", other.display())
-        .hint(format!("to serve the clients of both, {both}. Or remove that `HostCertificate` line")))
+    let others = Vec::from_iter(settings.all("hostcertificate").map(Path::new).filter(|other| *other != own));
+    if let Some(other) = others.iter().find(|other| is_rsa(other) || !is_rsa(&own)) {
+        let rsa_key = sshd.0.with_file_name("ssh_host_rsa_key.pub");
+        let both = match is_rsa(other) {
+            true => "have that CA certify another key than the RSA key".to_owned(),
+            false => format!(
+                "set `ssh.host_key: {}`, reload the worker, and have people add `{RSA_FIRST}` below the lines of `certus ssh config`",
+                rsa_key.display()
+            ),
+        };
+        return Err(fault("sshd has the host certificate of another CA, and shows a client only one")
+            .fact("it has", other.display())
+            .hint(format!("to serve the clients of both, {both}. Or remove that `HostCertificate` line")));
+    }
+    // A client that knows the Ed25519 key asks for any certificate before that key.
+    let has_ed25519 = settings.all("hostkey").any(|key| type_in(format!("{key}.pub")) == "ssh-ed25519");
+    if others.is_empty() && has_ed25519 && !type_in(&own).starts_with("ssh-ed25519") {
+        return Err(fault(
+            "clients that know the Ed25519 host key would be shown another key, and refuse it",
+        )
+        .hint(
+            "remove `ssh.host_key`, or set it to the .pub file of the Ed25519 key; then reload the worker",
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the files with an `AuthorizedKeysCommand` that `sshd -T` does not show: in a `Match` block, or after that of Certus.
@@ -146,6 +168,13 @@ pub fn warnings(
             .hint(format!("Certus creates none: useradd --create-home {account}"))
     }));
     warnings.extend(settings.obstacles(&accounts, &spec.host_key));
+    let algorithm = type_in(spec.sshd.certificate()).replace("ssh-rsa-", "rsa-sha2-512-");
+    if settings.get("hostkeyalgorithms").is_some_and(|list| !list.contains(&algorithm)) {
+        warnings.push(
+            fault("sshd does not show the host certificate")
+                .hint(format!("add {algorithm} to `HostKeyAlgorithms`")),
+        );
+    }
     warnings.extend(files_with_commands(&spec.sshd).map(|file| {
         fault(format!("{} has another AuthorizedKeysCommand, and sshd uses only one for a login", file.display()))
             .hint("one in a `Match` block keeps Certus out there, and any other is ignored. For both, see `certus explain CT-3342`")

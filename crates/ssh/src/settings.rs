@@ -50,8 +50,9 @@ impl Settings {
         let obstacles = [
             (self.get("pubkeyauthentication") == Some("no"))
                 .then(|| ("sshd accepts no key".to_owned(), "set `PubkeyAuthentication yes`")),
-            (has_root && matches!(self.get("permitrootlogin"), Some("no" | "forced-commands-only")))
-                .then(|| ("sshd refuses the account root".to_owned(), "set `PermitRootLogin prohibit-password`")),
+            (has_root && matches!(self.get("permitrootlogin"), Some("no" | "forced-commands-only"))).then(
+                || ("sshd refuses the account root".to_owned(), "set `PermitRootLogin prohibit-password`"),
+            ),
             accounts.iter().find(is_shut_out).map(|account| {
                 (format!("sshd refuses the account {account}"), "change `AllowUsers` or `DenyUsers`")
             }),
@@ -66,10 +67,6 @@ impl Settings {
             lacks("casignaturealgorithms", "ecdsa-sha2-nistp256").then(|| {
                 let hint = "add ecdsa-sha2-nistp256 to `CASignatureAlgorithms`";
                 ("sshd does not accept the signature of people's certificates".to_owned(), hint)
-            }),
-            lacks("hostkeyalgorithms", "-cert-").then(|| {
-                let hint = "add the type of its certificate to `HostKeyAlgorithms`, such as ssh-ed25519-cert-v01@openssh.com";
-                ("sshd shows no host certificate".to_owned(), hint)
             }),
         ];
         let explain = |(message, hint)| Diagnostic::new(error_code::SSH_SETUP, message).hint(hint);
@@ -94,7 +91,6 @@ mod tests {
             ("pubkeyacceptedalgorithms ssh-ed25519,ecdsa-sha2-nistp256", "accept people's certificates"),
             ("pubkeyacceptedalgorithms ssh-ed25519,ecdsa-sha2-nistp256-cert-v01@openssh.com", ""),
             ("casignaturealgorithms ssh-ed25519,rsa-sha2-512", "the signature"),
-            ("hostkeyalgorithms ssh-ed25519,rsa-sha2-512", "no host certificate"),
         ] {
             let settings = Settings(format!("hostkey /rsa\nhostkey /key\n{lines}\n"));
             let found = settings.obstacles(&accounts.each_ref(), Path::new("/key.pub"));

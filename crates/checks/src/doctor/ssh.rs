@@ -8,7 +8,7 @@ use certus_ssh::Sshd;
 
 use super::{Check, Finding, Targets, failure, warning};
 use crate::ssh::{
-    check_no_other_command, check_other_certificates, check_program, check_worker, host_certificate, warnings,
+    check_no_other_command, check_other_clients, check_program, check_worker, host_certificate, warnings,
 };
 
 pub(super) async fn check(targets: &Targets) -> Check {
@@ -41,7 +41,7 @@ async fn findings(sshd: &Sshd, spec: Option<&SshSpec>) -> Result<Vec<Finding>, D
     };
     check_program(Path::new(program))?;
     check_worker(Path::new(data_dir)).await?;
-    check_other_certificates(sshd, &settings)?;
+    check_other_clients(sshd, &settings)?;
     let mut doubts = warnings(spec, &settings, &host_certificate(sshd)?);
     doubts.extend(Sshd::running(&settings).is_none().then(|| {
         Diagnostic::new(error_code::SSH_SETUP, "sshd does not run, or has no PidFile")

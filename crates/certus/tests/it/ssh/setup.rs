@@ -90,7 +90,9 @@ fn the_clients_of_another_ssh_ca_go_on_working() {
         .ok();
     world.write("old.conf", &(host.client_options() + "IdentityFile old\n"));
     let said = host.setup("").failed(1, "CT-3342");
-    let setting = said.stderr.split('`').nth(1).unwrap().strip_prefix("ssh.").unwrap();
+    let quoted = Vec::from_iter(said.stderr.split('`'));
+    let (setting, line) = (quoted[1].strip_prefix("ssh.").unwrap(), quoted[3]);
+    world.shell(&format!("echo '{line}' >> ann.conf")).ok();
 
     host.configure(&format!("{{root: any}}, {setting}"));
     world.line("node reload --data-dir db-1").ok();
@@ -98,4 +100,9 @@ fn the_clients_of_another_ssh_ca_go_on_working() {
     host.setup("").ok();
     host.admits("old", "root");
     host.admits("ann", "root");
+
+    world.write("etc/sshd_config.d/hard.conf", "HostKeyAlgorithms ecdsa-sha2-nistp256-cert-v01@openssh.com");
+    assert!(host.setup("--dry-run").ok().stderr.contains("add rsa-sha2-512-cert-v01@openssh.com"));
+    world.shell("sed -i /HostCertificate/d etc/sshd_config.d/other.conf").ok();
+    assert!(host.setup("--dry-run").failed(1, "CT-3342").stderr.contains("know the Ed25519 host key"));
 }

@@ -42,8 +42,6 @@ pub(super) fn run(context: &Context, patterns: &[String]) -> Result<Exit, Diagno
     lines.extend([
         format!("Match host {hosts}"),
         format!("    KnownHostsCommand {certus} known-host %I %H %K"),
-        // A host that also serves another SSH CA has the certificate of Certus on its RSA key.
-        "    HostKeyAlgorithms ^rsa-sha2-512-cert-v01@openssh.com".to_owned(),
     ]);
     let report = Report { config: lines.join("\n") };
     context.terminal.report_document(&report, || report.config.clone());

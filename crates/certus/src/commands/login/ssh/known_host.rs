@@ -2,6 +2,7 @@
 //!
 //! A refusal is an error. If the command only printed nothing, a line in `known_hosts` would admit a revoked host.
 
+use certus_checks::ssh::RSA_FIRST;
 use certus_cli::context::Context;
 use certus_cli::output::format;
 use certus_cli::output::terminal::Exit;
@@ -37,7 +38,8 @@ pub(super) fn run(context: &Context, reason: &str, host: &str, key: &str) -> Res
 fn verify(bundle: &Bundle, host: &str, key: &str) -> Result<SshKey, Diagnostic> {
     let certificate = SshCertificate::from_base64(Kind::Host, key).map_err(|error| match error {
         FormatError::Foreign => Diagnostic::new(error_code::SSH_CERTIFICATE, "it shows no certificate of Certus").hint(format!(
-            "run `certus ssh setup` there, or exclude it in ~/.ssh/config, as in `Match host *.internal,!{host}`; {WITHOUT_CERTUS}"
+            "run `certus ssh setup` there, or exclude it in ~/.ssh/config, as in `Match host *.internal,!{host}`; {WITHOUT_CERTUS}. \
+             If it also has another SSH CA, add `{RSA_FIRST}`"
         )),
         error => error.explain(),
     })?;

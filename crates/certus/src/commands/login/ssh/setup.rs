@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use certus_checks::ssh::{
-    check_no_other_command, check_other_certificates, check_program, check_worker, host_certificate,
-    host_names, warnings,
+    check_no_other_command, check_other_clients, check_program, check_worker, host_certificate, host_names,
+    warnings,
 };
 use certus_cli::args::SshSetup;
 use certus_cli::context::Context;
@@ -58,7 +58,7 @@ pub(super) async fn run(context: &Context, args: &SshSetup) -> Result<Exit, Diag
         report.content = Some(drop_in(&sshd, &args.data_dir)?);
         check_worker(&args.data_dir).await?;
         let certificate = delivered(&spec).await?;
-        check_other_certificates(&sshd, &settings)?;
+        check_other_clients(&sshd, &settings)?;
         report.names = host_names(&certificate);
         doubts = warnings(Some(&spec), &settings, &certificate);
     }
