@@ -35,24 +35,27 @@ impl SshRoute {
         Router::new().route(ROUTE, post(move |body: String| answer(self.clone(), body)))
     }
 
-    /// Waits until the worker is removed from the cluster. No later revocation would reach its sessions.
-    async fn removed(&mut self) {
-        if self.state.wait_for(|state| state.failed.is_some()).await.is_err() {
-            std::future::pending().await
-        }
+    /// Returns true if the worker was removed from the cluster, and so stops. No later revocation would reach its sessions.
+    fn is_removed(&self) -> bool {
+        self.state.borrow().failed.is_some()
     }
 }
 
-async fn answer(mut route: SshRoute, body: String) -> Response {
+async fn answer(route: SshRoute, body: String) -> Response {
     let Some(Request { pid, started, account, key }) = Request::parse(&body) else {
         return StatusCode::BAD_REQUEST.into_response();
     };
     let (logins, stop) = (route.logins.clone(), route.stop.clone());
     tokio::select! {
         biased;
-        () = route.removed() => return StatusCode::FORBIDDEN.into_response(),
-        () = stop.cancelled() => return StatusCode::SERVICE_UNAVAILABLE.into_response(),
+        () = stop.cancelled() => {}
         () = logins.released() => {}
+    }
+    // In this order, because a removal comes before the stop that it causes.
+    match (stop.is_cancelled(), route.is_removed()) {
+        (_, true) => return StatusCode::FORBIDDEN.into_response(),
+        (true, _) => return StatusCode::SERVICE_UNAVAILABLE.into_response(),
+        _ => {}
     }
     let SshCertificate { chain, leaf, signing_key, .. } = match SshCertificate::from_base64(Kind::User, key) {
         Ok(certificate) => certificate,
@@ -74,16 +77,12 @@ async fn answer(mut route: SshRoute, body: String) -> Response {
     Body::from_stream(lines).into_response()
 }
 
-async fn next_message(
-    session: Option<SshSession>,
-    mut route: SshRoute,
-) -> Option<(Message, Option<SshSession>)> {
+async fn next_message(session: Option<SshSession>, route: SshRoute) -> Option<(Message, Option<SshSession>)> {
     let (session, stop) = (session?, route.stop.clone());
     tokio::select! {
         biased;
         () = session.admission.cancelled().cancelled_owned() => Some((Message::End, None)),
-        () = route.removed() => Some((Message::End, None)),
-        () = stop.cancelled() => None,
+        () = stop.cancelled() => route.is_removed().then_some((Message::End, None)),
         () = tokio::time::sleep(HEARTBEAT) => {
             session.recheck();
             Some((Message::Heartbeat, Some(session)))

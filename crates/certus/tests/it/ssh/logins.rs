@@ -162,6 +162,6 @@ fn ansible_runs_a_module_on_many_hosts_at_once() {
     let host = Host::set_up(&world, "{root: any}");
     host.person("ann", "");
     world.write("hosts", "h[1:5] ansible_host=localhost ansible_user=root ansible_connection=ssh\n");
-    let ansible = "LC_ALL=C.UTF-8 ANSIBLE_SSH_ARGS=\"-F $PWD/ann.conf\" ANSIBLE_REMOTE_TMP=$PWD/tmp ansible all -i hosts -m ping";
+    let ansible = "LC_ALL=C.UTF-8 ANSIBLE_SSH_ARGS=\"-F $PWD/ann.conf\" ANSIBLE_REMOTE_TMP=$PWD/tmp ansible all -i hosts -m ping -e ansible_python_interpreter=$(python3 -c 'import sys; print(sys.executable)')";
     assert_eq!(world.shell(ansible).ok().stdout.matches("pong").count(), 5);
 }
