@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Rejection, error_code};
-use certus_tls::{ConnectionInfo, Credentials, Server};
+use certus_tls::{ConnectionInfo, Credentials, Server, ServerOptions};
 use tokio::task::spawn_blocking;
 
 use crate::credentials::credential_store::{CredentialSpec, CredentialStore, IssuedContext};
@@ -15,8 +15,10 @@ use crate::dialer::entries::Entries;
 use crate::dialer::outbound::Outbound;
 use crate::error::ProxyError;
 use crate::listener::inbound::Inbound;
+use crate::listener::ssh::SshLogins;
 use crate::running::{Proxy, Running};
 use crate::spec::access::Access;
+use crate::spec::ssh::{Accounts, SshUsers};
 use crate::spec::{ListenerSpec, PeerSpec, Transport};
 
 /// The effect that another configuration would have on open connections.
@@ -76,6 +78,21 @@ impl Proxy {
             running,
             access: self.context.access.clone(),
         }
+    }
+}
+
+impl SshLogins {
+    /// Adds the open sessions to `shadow`, and those of them that the accounts `next` would refuse.
+    pub fn shadow(&self, next: Option<SshUsers>, shadow: &mut Shadow) {
+        self.0.access.with_ssh(|accounts, allowed| {
+            let mut candidate = Accounts::new(accounts.own.clone());
+            candidate.users = next.unwrap_or(candidate.users);
+            for (account, server) in accounts.sessions.values() {
+                let options = ServerOptions::new(candidate.policy(account, allowed));
+                shadow.add(1, Server::new(accounts.own.clone(), options).shadow(server));
+                shadow.is_unused = false;
+            }
+        });
     }
 }
 
@@ -217,7 +234,7 @@ impl Shadow {
         self.refused.extend(live.into_iter().map(|one| (one, why.clone())));
     }
 
-    pub(crate) fn add(&mut self, live: usize, refused: Vec<(ConnectionInfo, Rejection)>) {
+    fn add(&mut self, live: usize, refused: Vec<(ConnectionInfo, Rejection)>) {
         self.live += live;
         self.refused.extend(refused.into_iter().map(|(one, why)| (one, why.explain())));
     }

@@ -14,8 +14,7 @@ use tokio::time::Instant;
 use crate::context::ProxyContext;
 use crate::links::calls::{OpenCall, Pair, memberships};
 use crate::links::lines::Ended;
-use crate::shadow::Shadow;
-use crate::spec::ssh::{Accounts, SessionKey, SshUsers};
+use crate::spec::ssh::{SessionKey, SshUsers};
 
 /// The SSH accounts of a worker. Clones share them.
 #[derive(Clone)]
@@ -45,19 +44,6 @@ impl SshLogins {
         });
         self.0.links.changed.notify_one();
         cut
-    }
-
-    /// Adds the open sessions to `shadow`, and those of them that the accounts `next` would refuse.
-    pub fn shadow(&self, next: Option<SshUsers>, shadow: &mut Shadow) {
-        self.0.access.with_ssh(|accounts, allowed| {
-            let mut candidate = Accounts::new(accounts.own.clone());
-            candidate.users = next.unwrap_or(candidate.users);
-            for (account, server) in accounts.sessions.values() {
-                let options = ServerOptions::new(candidate.policy(account, allowed));
-                shadow.add(1, Server::new(accounts.own.clone(), options).shadow(server));
-                shadow.is_unused = false;
-            }
-        });
     }
 
     /// Waits until the worker has the revocations that it missed while it was off.

@@ -13,7 +13,7 @@ use test_requirements::skipped;
 
 use crate::support::harness::{Said, World, port, until};
 
-const CHECKS: [&str; 14] = [
+const CHECKS: [&str; 15] = [
     "clock",
     "daemons",
     "permissions",
@@ -28,6 +28,7 @@ const CHECKS: [&str; 14] = [
     "quorum",
     "root",
     "core dumps",
+    "ssh",
 ];
 
 fn doctor(world: &World, words: &[&str]) -> Said {
